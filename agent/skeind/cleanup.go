@@ -10,6 +10,7 @@ import (
 	"github.com/skein-dev/skein/agent"
 	"github.com/skein-dev/skein/agent/cluster/bootstrap"
 	"github.com/skein-dev/skein/agent/lab"
+	"github.com/skein-dev/skein/agent/node/dockerguard"
 )
 
 func cleanupCommand() *cli.Command {
@@ -62,7 +63,8 @@ skeind cleanup --keep-data --yes`,
 			if err := lab.Clean(c.Context, place, os.Stdout); err != nil || place.KeepData {
 				return err
 			}
-			return bootstrap.NewDataMounts(place.DataDir).Forget()
+			gateways := dockerguard.BootUnit{Dir: dockerguard.SystemUnitDir, DataDir: place.DataDir}
+			return errors.Join(gateways.Remove(), bootstrap.NewDataMounts(place.DataDir).Forget())
 		},
 	}
 }

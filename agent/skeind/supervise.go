@@ -28,7 +28,7 @@ func allowHostActions(cfg *agent.Config) error {
 	if err != nil {
 		return err
 	}
-	cfg.Host.Docker = dockerguard.Local(dockerengine.DefaultSocket)
+	cfg.Host.Docker = dockerguard.Local{Socket: dockerengine.DefaultSocket, BootUnit: dockerguard.BootUnit{Dir: system.UnitDir, DataDir: cfg.DataDir}}
 	cfg.Host.Reboot = system.Reboot
 	cfg.Host.RebootRequired = install.NewRebootCheck(system, "/").Required
 	cfg.Host.Installer = install.New(install.Config{

@@ -1,5 +1,6 @@
 // Package dockerguard keeps skein and a Docker engine from running the same project. It holds back the
-// Pods of a project that skein does not own, and stops Docker's containers of one that Docker does not.
+// Pods of a project that skein does not own, and stops Docker's containers of one that Docker does not. It
+// also keeps the networks that such projects have used in Docker.
 //
 // It decides from the node's local state, and so needs no leader. While no project of this node has
 // left Docker, it has no timer and no connection.
@@ -17,6 +18,7 @@ import (
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/cluster"
 	"github.com/skein-dev/skein/consensus/state"
+	"github.com/skein-dev/skein/internal/composenet"
 	"github.com/skein-dev/skein/internal/dockerengine"
 	"github.com/skein-dev/skein/internal/dockerproject"
 	"github.com/skein-dev/skein/internal/notify"
@@ -78,7 +80,8 @@ type Guard struct {
 	actions   map[string]*action // on Docker's containers, by ID
 	failures  map[string]failure // of the last action, by container ID
 	unsent    map[string]*dockerproject.Status
-	inspected map[string]target // by UID
+	inspected map[string]target   // by UID
+	networks  []composenet.Docker // that the engine must have
 }
 
 // New returns a Guard. Call Run to start it.
@@ -194,6 +197,14 @@ func (g *Guard) Run(ctx context.Context) error {
 	rows := g.cfg.Replica.Store().Changed(state.Selector{Kind: cluster.KindDockerProject})
 	defer rows.Close()
 
+	// Without an engine, no change of a network concerns the guard.
+	var networksChanged <-chan struct{}
+	if g.cfg.Host != nil {
+		networks := g.cfg.Replica.Store().Changed(state.Selector{Kind: object.KindProjectNetwork}, state.Selector{Kind: object.KindDockerNetwork})
+		defer networks.Close()
+		networksChanged = networks.C()
+	}
+
 	select {
 	case <-g.cfg.Replica.SyncedC():
 	case <-time.After(syncTimeout):
@@ -216,6 +227,8 @@ func (g *Guard) Run(ctx context.Context) error {
 			return nil
 		case <-rows.C():
 			l.readRecords()
+		case <-networksChanged:
+			l.readNetworks()
 		case event := <-l.events:
 			l.handle(ctx, event)
 		case <-l.stream.ended():

@@ -7,7 +7,6 @@ import (
 	"log/slog"
 	"net"
 	"net/netip"
-	"os"
 	"os/exec"
 	"slices"
 	"strings"
@@ -46,6 +45,8 @@ type world struct {
 	rebooted   atomic.Bool // no process of the engine's files is alive
 
 	connections, polls, saves, wakes atomic.Int64
+
+	bootAddresses atomic.Pointer[[]netip.Addr]
 
 	mu     sync.Mutex
 	record cluster.DockerProject
@@ -567,7 +568,7 @@ func TestKillSparesAProcessWithAReusedID(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	err = Local(os.DevNull).Kill(strings.Repeat("a", 64), cmd.Process.Pid)
+	err = Local{}.Kill(strings.Repeat("a", 64), cmd.Process.Pid)
 	if err := errors.Join(err, input.Close(), cmd.Wait()); err != nil {
 		t.Errorf("a process outside the container: %v", err)
 	}

@@ -25,6 +25,9 @@ type Host interface {
 	// HasSocket reports whether the daemon's socket exists. systemd creates it before the daemon starts.
 	HasSocket() bool
 
+	// SetBootAddresses sets the addresses that the host has from its next boot on.
+	SetBootAddresses(addresses []netip.Addr) error
+
 	// IsAlive reports whether a process belongs to the container with an ID.
 	IsAlive(id string, pid int) bool
 	// Kill sends SIGKILL to a process if IsAlive is true for it.
@@ -35,18 +38,21 @@ type Host interface {
 	Dial(ctx context.Context, pid int, network, address string) (net.Conn, error)
 }
 
-// Local is the Host whose engine has this socket.
-type Local string
+// Local is the Host on which the agent runs.
+type Local struct {
+	Socket string // of the engine
+	BootUnit
+}
 
 // Connect implements Host.
-func (l Local) Connect() *dockerengine.Client { return dockerengine.New(string(l)) }
+func (l Local) Connect() *dockerengine.Client { return dockerengine.New(l.Socket) }
 
 // DaemonPID implements Host.
-func (l Local) DaemonPID() int { return dockerengine.DaemonPID(string(l)) }
+func (l Local) DaemonPID() int { return dockerengine.DaemonPID(l.Socket) }
 
 // HasSocket implements Host.
 func (l Local) HasSocket() bool {
-	_, err := os.Stat(string(l))
+	_, err := os.Stat(l.Socket)
 	return err == nil
 }
 

@@ -3,12 +3,14 @@ package dockerguard
 import (
 	"context"
 	"maps"
+	"net/netip"
 	"slices"
 	"time"
 
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/internal/dockerengine"
 	"github.com/skein-dev/skein/internal/dockerproject"
+	"github.com/skein-dev/skein/internal/notify"
 )
 
 // shutdownTime is how long a daemon that has ended its stream gets no new connection. It is probably
@@ -25,6 +27,8 @@ type loop struct {
 	stream   *stream // nil without a connection
 	mustRead bool    // the engine's files
 
+	bootAddresses []netip.Addr // nil until they have been written
+
 	lostPID int // of the daemon whose stream has ended last
 	lostAt  time.Time
 }
@@ -37,6 +41,8 @@ type stream struct {
 	done   chan struct{}
 	// listed is closed once the daemon has listed the containers, and so is known to respond.
 	listed chan struct{}
+	// restore is signaled when the engine may lack a network.
+	restore notify.Signal
 }
 
 // ended returns a channel that is closed when the stream has ended. s may be nil.
@@ -92,15 +98,21 @@ func (l *loop) readRecords() {
 	l.reportC.Notify() // a record may have a failure from an earlier agent
 
 	l.mustRead = true
-	if grown || len(guarded) == 0 {
+	if grown {
 		l.disconnect() // a new stream begins with a list
 	}
+	if l.cfg.Host != nil {
+		l.readNetworks()
+	}
 }
+
+// isIdle reports whether the guard has no use for the engine. Only the loop writes l.networks.
+func (l *loop) isIdle() bool { return len(l.guarded) == 0 && len(l.networks) == 0 }
 
 // sync connects to a daemon that runs, and reads the engine's files if necessary. It returns the delay
 // until the next sync, or 0 if none is needed.
 func (l *loop) sync(ctx context.Context) time.Duration {
-	if len(l.guarded) == 0 {
+	if l.isIdle() {
 		return 0
 	}
 
@@ -137,7 +149,7 @@ func (l *loop) sweep(ctx context.Context) {
 
 func (l *loop) connect(ctx context.Context, pid int) {
 	streamCtx, cancel := context.WithCancel(ctx)
-	s := &stream{engine: l.cfg.Host.Connect(), pid: pid, cancel: cancel, done: make(chan struct{}), listed: make(chan struct{})}
+	s := &stream{engine: l.cfg.Host.Connect(), pid: pid, cancel: cancel, done: make(chan struct{}), listed: make(chan struct{}), restore: notify.New()}
 	l.stream = s
 
 	since := l.cfg.Now() // precedes the list, so that no start is missed
@@ -150,11 +162,12 @@ func (l *loop) connect(ctx context.Context, pid int) {
 
 	projects := slices.Collect(maps.Values(l.guarded))
 	l.workers.Go(func() { l.list(ctx, streamCtx, s, projects) })
+	l.workers.Go(func() { l.restoreNetworks(streamCtx, s.engine, s.restore) })
 }
 
 // follow forwards the daemon's events until the stream ends.
 func (l *loop) follow(ctx context.Context, engine *dockerengine.Client, since time.Time) {
-	for event, err := range engine.Events(ctx, since, "create", "start", "update") {
+	for event, err := range engine.Events(ctx, since, "create", "start", "update", "destroy") {
 		if err != nil {
 			l.log.Debug("the stream of Docker's events has ended", "err", err)
 			return
@@ -203,9 +216,15 @@ func (l *loop) lostStream() {
 	l.disconnect()
 }
 
-// handle inspects the container of an event, if that is of a guarded project.
+// handle inspects the container of an event, if that is of a guarded project, or restores a deleted network.
 func (l *loop) handle(ctx context.Context, event dockerengine.Event) {
 	if l.stream == nil {
+		return
+	}
+	if event.Action == "destroy" {
+		if event.Type == "network" {
+			l.stream.restore.Notify()
+		}
 		return
 	}
 

@@ -1,0 +1,127 @@
+package dockerguard
+
+import (
+	"context"
+	"net/netip"
+	"slices"
+	"time"
+
+	"github.com/skein-dev/skein/agent/object"
+	"github.com/skein-dev/skein/agent/object/projectnetwork"
+	"github.com/skein-dev/skein/consensus/state"
+	"github.com/skein-dev/skein/internal/composenet"
+	"github.com/skein-dev/skein/internal/dockerengine"
+	"github.com/skein-dev/skein/internal/dockerproject"
+)
+
+// networksInUse returns the networks of a node's engine that serve projects which Docker does not own.
+func networksInUse(store *state.Store, node string) (used []composenet.Docker, _ error) {
+	all, err := object.DockerNetworks(store)
+	all = slices.DeleteFunc(all, func(d *projectnetwork.DockerNetwork) bool { return d.Spec.Node != node })
+	if len(all) == 0 {
+		return nil, err
+	}
+
+	names := map[string]bool{}
+	for _, row := range store.List(object.KindProjectNetwork, "", "") {
+		p, err := object.Decode[projectnetwork.ProjectNetwork](row)
+		if err != nil {
+			return nil, err
+		}
+		record, err := object.DockerProjectOf(store, p.Namespace)
+		if err != nil {
+			return nil, err
+		}
+		if record != nil && record.Phase.Owner() == dockerproject.OwnerDocker {
+			continue
+		}
+
+		for _, n := range p.Spec.Networks {
+			names[n.Name] = true
+		}
+		if origin := p.Spec.Origin; origin != nil && origin.Node == node {
+			names[composenet.DefaultBridge] = true
+		}
+	}
+
+	for _, d := range all {
+		if names[d.Spec.Name] {
+			used = append(used, d.Spec)
+		}
+	}
+	return used, nil
+}
+
+// readNetworks applies a change of the networks, or of their users.
+func (l *loop) readNetworks() {
+	used, err := networksInUse(l.cfg.Replica.Store(), l.cfg.Node)
+	if err != nil {
+		l.log.Error("cannot decode the networks of moved projects", "err", err)
+		return
+	}
+	l.writeBootAddresses(used)
+
+	used = slices.DeleteFunc(used, func(d composenet.Docker) bool { return d.Name == composenet.DefaultBridge })
+	l.mu.Lock()
+	isSame := slices.EqualFunc(l.networks, used, func(a, b composenet.Docker) bool { return a.Name == b.Name })
+	l.networks = used
+	l.mu.Unlock()
+
+	if l.isIdle() {
+		l.disconnect()
+	}
+	if !isSame && l.stream != nil {
+		l.stream.restore.Notify()
+	}
+}
+
+// writeBootAddresses makes the gateways of networks exist from the next boot on.
+func (l *loop) writeBootAddresses(networks []composenet.Docker) {
+	addresses := []netip.Addr{}
+	for _, d := range networks {
+		if d.Gateway.IsValid() {
+			addresses = append(addresses, d.Gateway)
+		}
+	}
+	slices.SortFunc(addresses, netip.Addr.Compare)
+	addresses = slices.Compact(addresses)
+
+	isCurrent := l.bootAddresses != nil && slices.Equal(addresses, l.bootAddresses)
+	if isCurrent {
+		return
+	}
+	if err := l.cfg.Host.SetBootAddresses(addresses); err != nil {
+		l.log.Warn("cannot make the gateways of Docker's networks exist from boot", "err", err)
+		return
+	}
+	l.bootAddresses = addresses
+}
+
+// restoreNetworks creates each network in use that the engine lacks, so that Docker gives its subnet to no
+// other network. It does so at once, after each signal, and after a failure.
+func (g *Guard) restoreNetworks(ctx context.Context, engine *dockerengine.Client, signal <-chan struct{}) {
+	for {
+		g.mu.Lock()
+		networks := g.networks
+		g.mu.Unlock()
+
+		var retry <-chan time.Time
+		for _, d := range networks {
+			created, err := engine.EnsureNetwork(ctx, d)
+			if created {
+				g.log.Info("created a deleted Docker network again", "network", d.Name, "subnet", d.Subnet)
+			}
+			if err != nil && ctx.Err() == nil {
+				g.log.Warn("cannot create a deleted Docker network again", "network", d.Name, "subnet", d.Subnet, "err", err)
+				retry = time.After(resync)
+			}
+		}
+
+		select {
+		case <-ctx.Done():
+			return
+		case <-signal:
+		case <-retry:
+		}
+	}
+}
