@@ -91,9 +91,12 @@ func (s *dockerServer) expectAccess(host, toIPv6Visitor string) {
 	}
 
 	for _, rule := range accessRules {
-		lan, lan6, public6 := admitted, admitted, toIPv6Visitor
+		lan := admitted
+		lan6 := admitted
+		public6 := toIPv6Visitor
 		if rule.public == unanswered {
-			lan6, public6 = unanswered, unanswered
+			lan6 = unanswered
+			public6 = unanswered
 		}
 		if rule.public == unanswered && host != "h1" {
 			lan = unanswered

@@ -81,8 +81,8 @@ func (s *networkServer) clusterTargets() []target {
 	var pods corev1.PodList
 	s.object(&pods, "pods", "-A")
 	for _, pod := range pods.Items {
-		if service, _, _ := strings.Cut(pod.Name, "-"); isReady(&pod) {
-			addresses[pod.Status.PodIP] = service
+		if isReady(&pod) {
+			addresses[pod.Status.PodIP] = pod.Labels["app"]
 		}
 	}
 	var services corev1.ServiceList

@@ -4,19 +4,25 @@ package main
 
 import (
 	"bytes"
-	"log"
+	"fmt"
 	"net"
+	"os"
 )
 
 func main() {
+	fmt.Fprintln(os.Stderr, "responder:", serve())
+	os.Exit(1)
+}
+
+func serve() error {
 	listener, err := net.Listen("tcp4", ":8080")
 	if err != nil {
-		log.Fatal(err)
+		return err
 	}
 	for {
 		conn, err := listener.Accept()
 		if err != nil {
-			log.Fatal(err)
+			return err
 		}
 		go respond(conn)
 	}
