@@ -20,8 +20,9 @@ type nftListing struct {
 			Elem []any
 		}
 		Rule *struct {
-			Chain string
-			Expr  []map[string]any
+			Chain  string
+			Handle int
+			Expr   []map[string]any
 		}
 	}
 }
@@ -51,10 +52,19 @@ func ParseNFTables(text string) ([]Filter, error) {
 		}
 	}
 
+	counts := map[string]int{}
 	for _, item := range listing.Nftables {
-		if r := item.Rule; r != nil {
-			chains[r.Chain] = append(chains[r.Chain], sets.parseRule(r.Expr)...)
+		listed := item.Rule
+		if listed == nil {
+			continue
 		}
+
+		for _, r := range sets.parseRule(listed.Expr) {
+			r.text = fmt.Sprintf("%s %s handle %d", table, listed.Chain, listed.Handle)
+			r.position = counts[listed.Chain]
+			chains[listed.Chain] = append(chains[listed.Chain], r)
+		}
+		counts[listed.Chain]++
 	}
 	return filters, nil
 }
@@ -78,7 +88,8 @@ func (sets nftSets) parseRule(statements []map[string]any) []rule {
 				return []rule{r.mayAccept()}
 			default:
 				if !r.setVerdict(kind, body) {
-					r.conditions = append(r.conditions, unknown)
+					text := encode(body)
+					r.addUnknown(!namesDestination.MatchString(text), strings.Contains(text, `"inv":true`))
 				}
 			}
 		}
@@ -87,7 +98,13 @@ func (sets nftSets) parseRule(statements []map[string]any) []rule {
 }
 
 func (r rule) mayAccept() rule {
-	return rule{conditions: append(r.conditions, unknown), action: accept}
+	r.delegate()
+	return r
+}
+
+func encode(e any) string {
+	text, _ := json.Marshal(e) // it was decoded from JSON
+	return string(text)
 }
 
 func (sets nftSets) expandMap(base rule, key, data any) []rule {
@@ -103,7 +120,10 @@ func (sets nftSets) expandMap(base rule, key, data any) []rule {
 			return []rule{base.mayAccept()}
 		}
 
-		r := rule{conditions: slices.Clone(base.conditions), ports: base.ports}
+		r := base
+		r.conditions = slices.Clone(base.conditions)
+		r.sources = slices.Clone(base.sources)
+		r.destinations = slices.Clone(base.destinations)
 		sets.addCondition(&r, key, "==", pair[0])
 		verdict, _ := pair[1].(map[string]any)
 		for kind, body := range verdict {
@@ -128,31 +148,52 @@ var nftFields = map[string]field{
 	"ip saddr": source, "ip daddr": destination, "ip protocol": protocol, "meta l4proto": protocol,
 	"meta iif": input, "meta iifname": input, "meta oif": output, "meta oifname": output,
 	"tcp dport": port, "udp dport": port, "th dport": port, "ct state": connection, "ct status": connection,
-	"meta nfproto": always("ipv4"), "meta protocol": always("ip"),
+	"meta nfproto": always("ipv4"), "meta protocol": always("ip"), "ct direction": always("original"), "ct protocol": protocol,
+	"ct ip saddr": source, "ct ip daddr": original(destination), "ct proto-dst": original(port),
 }
 
 func (sets nftSets) addCondition(r *rule, left any, operator string, right any) {
+	left, operator, right = simplifyFlagTest(left, operator, right)
 	header, name := nftExpression(left)
-	if !slices.Contains([]string{"", "meta", "ct", "ip", "th"}, header) { // it implies its protocol
+	if !slices.Contains([]string{"", "meta", "ct", "ip", "th", "ether"}, header) { // it implies its protocol
 		r.conditions = append(r.conditions, field(protocol).oneOf(header))
 	}
 
 	f, known := nftFields[header+" "+name]
 	values, simple := sets.values(right)
-	switch {
-	case !known || !simple:
-		r.conditions = append(r.conditions, unknown)
+	isReply := member(member(left, "ct"), "dir") == "reply"
+	negated := operator == "!=" || operator == "!"
+	isEquality := negated || operator == "==" || operator == "in"
+	if !known || !simple || isReply || !isEquality {
+		r.addUnknown(!isReply && !namesDestination.MatchString(encode(left)), !negated)
 		return
-	case operator == "==" || operator == "in":
-		r.conditions = append(r.conditions, f.oneOf(values...))
-	case operator == "!=":
-		r.conditions = append(r.conditions, f.oneOf(values...).negated())
-	default:
-		r.conditions = append(r.conditions, unknown)
 	}
-	if name == "dport" {
-		r.ports = singlePorts(values)
+
+	c := f.oneOf(values...)
+	if negated {
+		c = c.negated()
 	}
+	r.conditions = append(r.conditions, c)
+	r.record(name, values)
+}
+
+// simplifyFlagTest rewrites a comparison such as "ct status & dnat == 0" as "ct status != dnat".
+func simplifyFlagTest(left any, operator string, right any) (any, string, any) {
+	operands, _ := member(left, "&").([]any)
+	if len(operands) != 2 || member(operands[0], "ct") == nil {
+		return left, operator, right
+	}
+
+	flag, isSingle := operands[1].(string)
+	opposite, isEquality := map[string]string{"==": "!=", "!=": "=="}[operator]
+	switch {
+	case !isSingle || !isEquality:
+	case right == flag:
+		return operands[0], operator, flag
+	case right == 0.0:
+		return operands[0], opposite, flag
+	}
+	return left, operator, right
 }
 
 // nftExpression returns the two words of an expression such as "tcp dport" or "ct state". They are

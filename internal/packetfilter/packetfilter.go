@@ -23,6 +23,8 @@ type Packet struct {
 	Protocol   string // tcp or udp
 	Port       uint16 // the destination; 0 stands for a port that no rule singles out
 	Translated bool   // the host has changed the destination
+	// Original is the destination before the translation. Its address is invalid if it is unknown.
+	Original netip.AddrPort
 }
 
 // A Verdict is the fate of a packet.
@@ -62,7 +64,36 @@ type rule struct {
 	conditions []condition
 	action     action
 	target     string   // the chain of jump and goTo
-	ports      []uint16 // the destination ports that the rule names one by one
+	ports      []string // the destination ports and port ranges that the rule names
+
+	text     string // identifies the rule for a user
+	position int    // in its chain, from 0
+	// The addresses that the rule names.
+	sources, destinations []string
+	doubt                 doubt
+}
+
+// A doubt describes the conditions of a rule that this package cannot evaluate.
+type doubt struct {
+	general   bool // some are independent of the packet's destination
+	specific  bool // some may depend on it
+	rare      bool // an arbitrary client does not meet them all
+	delegates bool // a program or a map decides about the packet
+}
+
+// addUnknown adds a condition that this package cannot evaluate.
+func (r *rule) addUnknown(isGeneral, isRare bool) {
+	r.conditions = append(r.conditions, unknown)
+	r.doubt.general = r.doubt.general || isGeneral
+	r.doubt.specific = r.doubt.specific || !isGeneral
+	r.doubt.rare = r.doubt.rare || isRare
+}
+
+// delegate makes a rule pass packets to something that may accept or drop them.
+func (r *rule) delegate() {
+	r.action = accept
+	r.doubt.delegates = true
+	r.addUnknown(false, true)
 }
 
 type match int
@@ -170,6 +201,58 @@ func (f Filter) Accepting(chains ...string) Filter {
 	return f
 }
 
+// IgnoringSource returns the filter without the rules that name a source.
+func (f Filter) IgnoringSource(source netip.Prefix) Filter {
+	f.chains = maps.Clone(f.chains)
+	for name, rules := range f.chains {
+		f.chains[name] = slices.DeleteFunc(slices.Clone(rules), func(r rule) bool { return slices.Contains(r.sources, source.String()) })
+	}
+	return f
+}
+
+// DefaultPosition returns the position, from 0, of the first rule of the base chain that belongs to
+// the firewall's default: it and the rules after it only log and drop what no other rule has matched.
+// It returns false if the chain's policy is the only default.
+func (f Filter) DefaultPosition() (int, bool) {
+	rules := f.chains[f.Chain]
+	i := slices.IndexFunc(rules, func(r rule) bool { return f.dropsAll(r, 0) || slices.Contains(ufwDefaults, r.target) })
+	end := i
+	if i < 0 {
+		end = len(rules)
+	}
+	for end > 0 && rules[end-1].logsAll() && (i >= 0 || f.drops) {
+		end--
+	}
+
+	if end == len(rules) {
+		return 0, false
+	}
+	return rules[end].position, true
+}
+
+// ufwDefaults are the chains with which ufw applies its default policy.
+var ufwDefaults = []string{"ufw-after-logging-forward", "ufw-reject-forward"}
+
+// logsAll reports whether a rule has no verdict, and no condition except a rate limit.
+func (r rule) logsAll() bool {
+	onlyLimits := r.doubt == doubt{general: true} && len(r.conditions) == 1
+	return r.action == proceed && (len(r.conditions) == 0 || onlyLimits)
+}
+
+// dropsAll reports whether a rule drops every packet, directly or through a chain that only logs it first.
+func (f Filter) dropsAll(r rule, depth int) bool {
+	if len(r.conditions) > 0 || depth > maxJumps || r.target == DockerUser {
+		return false
+	}
+	if r.action != jump && r.action != goTo {
+		return r.action == drop
+	}
+
+	inner := f.chains[r.target]
+	i := slices.IndexFunc(inner, func(r rule) bool { return r.action != proceed })
+	return i >= 0 && f.dropsAll(inner[i], depth+1)
+}
+
 // HasRuleFor reports whether a rule names the packet's port, and accepts or drops that port for some
 // address or interface.
 func (f Filter) HasRuleFor(p Packet) bool {
@@ -190,7 +273,7 @@ func (f Filter) HasRuleFor(p Packet) bool {
 				return search(r.target)
 			}
 			portOnly := Packet{Protocol: p.Protocol, Port: p.Port}
-			return r.action != proceed && slices.Contains(r.ports, p.Port) && r.match(portOnly) != differs
+			return r.action != proceed && slices.Contains(r.ports, strconv.Itoa(int(p.Port))) && r.match(portOnly) != differs
 		})
 	}
 	return search(f.Chain)
@@ -214,6 +297,22 @@ func source(p Packet, value string) match      { return matchAddress(p.From, val
 func destination(p Packet, value string) match { return matchAddress(p.To, value) }
 func input(p Packet, value string) match       { return matchInterface(p.In, value) }
 func output(p Packet, value string) match      { return matchInterface(p.Out, value) }
+
+// original applies a field to the packet as it was before the translation.
+func original(f field) field {
+	return func(p Packet, value string) match {
+		if !p.Translated {
+			return f(p, value)
+		}
+		if p.Original.Port() == 0 {
+			return mayMatch
+		}
+
+		p.Port = p.Original.Port()
+		p.To = netip.PrefixFrom(p.Original.Addr(), p.Original.Addr().BitLen())
+		return f(p, value)
+	}
+}
 
 // matchAddress accepts an address, a prefix or a range.
 func matchAddress(have netip.Prefix, value string) match {
@@ -264,17 +363,6 @@ func port(p Packet, value string) match {
 		return mayMatch
 	}
 	return matchIf(low <= int(p.Port) && int(p.Port) <= high)
-}
-
-// singlePorts returns the values that are not ranges.
-func singlePorts(values []string) []uint16 {
-	var ports []uint16
-	for _, value := range values {
-		if n, err := strconv.ParseUint(value, 10, 16); err == nil {
-			ports = append(ports, uint16(n))
-		}
-	}
-	return ports
 }
 
 // connection is the state or status in connection tracking.
