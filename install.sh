@@ -128,9 +128,7 @@ set_up_service() {
 	else
 		echo "Edit /etc/default/skein to create or join a cluster, then run: systemctl enable --now skein"
 		if command -v dockerd >/dev/null; then
-			echo "Docker's firewall rules block Pods. For the default Pod range, allow them with:"
-			echo "  iptables -I DOCKER-USER -s 10.64.0.0/12 -j ACCEPT && iptables -I DOCKER-USER -d 10.64.0.0/12 -j ACCEPT"
-			echo "A reboot removes these rules; 'skein cluster up HOST' adds them permanently."
+			echo "Docker's firewall rules block Pods. Also set SKEIN_MANAGE_FIREWALL=true there."
 		fi
 	fi
 }

@@ -29,6 +29,7 @@ import (
 	"github.com/skein-dev/skein/agent/cluster/hostnet"
 	"github.com/skein-dev/skein/agent/leader"
 	"github.com/skein-dev/skein/agent/network/dataplane"
+	"github.com/skein-dev/skein/agent/network/hostfirewall"
 	"github.com/skein-dev/skein/agent/network/readiness"
 	"github.com/skein-dev/skein/agent/network/routing"
 	"github.com/skein-dev/skein/agent/network/routing/ports"
@@ -90,6 +91,7 @@ type Agent struct {
 	routerPorts   *ports.Planner
 	history       *history.History
 	selfTest      *selfTest
+	firewall      *hostfirewall.Keeper // nil on a simulated host
 	readiness     *readiness.Store
 	tunnel        *ecdh.PrivateKey // nil if Pod traffic between nodes is not encrypted
 	api           *api.Server
@@ -185,6 +187,9 @@ func New(ctx context.Context, cfg Config) (a *Agent, err error) {
 	}
 	a.generations = bootstrap.NewGenerationWatch(a.cfg.DataDir, a.id, a.cfg.Host.Network.Dial, a.log)
 	a.cluster = cluster.New(cluster.Config{Identity: a.id, Dial: a.cfg.Host.Network.Dial, Refused: a.generations.Refused, Logger: a.log})
+	if err := a.guardAPI(); err != nil {
+		return a, err
+	}
 	if a.ports, err = hostnet.Listen(ctx, a.cfg.Host.Network, a.cfg.Listen, a.id, a.cluster.Verify, a.log); err != nil {
 		return a, err
 	}
@@ -194,6 +199,7 @@ func New(ctx context.Context, cfg Config) (a *Agent, err error) {
 			return a, err
 		}
 	}
+	a.openFirewall(ctx)
 	return a, a.assemble()
 }
 
@@ -272,12 +278,13 @@ func (a *Agent) assemble() error {
 		Name: a.cfg.Name, Address: a.cfg.Advertise.Addr(), Replica: a.replica, Driver: a.driver, Images: nodeImages{a.images, a.load},
 		Holdings: nodeImages{a.images, a.load}, ImageGC: a.cfg.ImageGC, Reporter: reporter{a}, Lessor: a.cluster, Volumes: a.volumes, Mirrors: a.openMirrors(), VolumeSizes: a.volumes, Machine: hostInfo, Logger: a.log,
 		Pressure: a.pressures, PressureChanged: a.disk.Changed, DiskHangs: a.disk.Hung, Docker: a.dockerGuard, RecordImage: a.recordImage, Now: a.cfg.Host.Now,
-		MakeRoom:  func(urgency disk.Urgency) error { return disk.MakeRoom(a.cfg.DataDir, urgency) },
-		Discovery: a.discovery,
-		Records:   filepath.Join(a.cfg.DataDir, "records"),
-		HostData:  filepath.Join(a.cfg.DataDir, "host-paths.json"),
-		LogFiles:  logfiles.New(logfiles.Config{Root: logfiles.Root, Records: logfiles.Records(a.cfg.DataDir), Logs: a.driver.Logs, Logger: a.log}),
-		Resolv:    a.cfg.Host.Resolv, Network: podNetwork{a.dataplane, a.cluster}, NetworkStatus: a.selfTest.nodeStatus(), RouterStatus: a.routing, LogArchive: a.history, Listeners: a.podListeners(),
+		MakeRoom:       func(urgency disk.Urgency) error { return disk.MakeRoom(a.cfg.DataDir, urgency) },
+		Discovery:      a.discovery,
+		FirewallStatus: a.firewallStatus(),
+		Records:        filepath.Join(a.cfg.DataDir, "records"),
+		HostData:       filepath.Join(a.cfg.DataDir, "host-paths.json"),
+		LogFiles:       logfiles.New(logfiles.Config{Root: logfiles.Root, Records: logfiles.Records(a.cfg.DataDir), Logs: a.driver.Logs, Logger: a.log}),
+		Resolv:         a.cfg.Host.Resolv, Network: podNetwork{a.dataplane, a.cluster}, NetworkStatus: a.selfTest.nodeStatus(), RouterStatus: a.routing, LogArchive: a.history, Listeners: a.podListeners(),
 	})
 	a.announceImageRebuild()
 	a.openInspection()
@@ -309,7 +316,7 @@ func (a *Agent) Run(ctx context.Context) error {
 	defer a.close()
 	a.log.Info("starting agent", "node", a.cfg.Name, "addr", a.cfg.Advertise, "version", a.cfg.Version, "format", a.cfg.Format, "pods", a.ranges.Pods(), "services", a.ranges.Services())
 	err := runLayers(ctx,
-		together(a.ports.Mux.Run, a.disk.Run, a.volumesDisk.Run),
+		together(a.ports.Mux.Run, a.disk.Run, a.volumesDisk.Run, a.runFirewall),
 		together(a.raft.Run, a.serveNodes),
 		together(a.replica.Run, a.stateCopier.Run, a.gossip.Run, identity.NewRenewer(a.id, a.renew, a.log).Run),
 		together(a.cluster.Run, a.watchKeys, a.renewServingCertificate, a.joinGossip, a.watchGeneration, a.maintainLog, a.writeSnapshots),
@@ -319,7 +326,7 @@ func (a *Agent) Run(ctx context.Context) error {
 	)
 	var removed *RemovedError
 	if errors.As(err, &removed) {
-		if err := errors.Join(bootstrap.RemovePods(ctx, a.driver), killMirrors(a.cfg), bootstrap.RemoveVolumes(a.volumes), removeFileVersions(a.cfg), a.selfTest.remove(), a.dataplane.Remove(), removeRouter(ctx, a.cfg, a.router)); err != nil { // retried at the next start
+		if err := errors.Join(bootstrap.RemovePods(ctx, a.driver), killMirrors(a.cfg), bootstrap.RemoveVolumes(a.volumes), removeFileVersions(a.cfg), a.selfTest.remove(), a.removeFirewall(ctx), a.dataplane.Remove(), removeRouter(ctx, a.cfg, a.router)); err != nil { // retried at the next start
 			return fmt.Errorf("clean up after this node was removed from the cluster: %w", err)
 		}
 		return removed

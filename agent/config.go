@@ -72,6 +72,9 @@ type Config struct {
 	EncryptPods bool   // encrypt Pod traffic between nodes; Pods cannot reach nodes that do not encrypt
 	PodNetwork  string // an overlay.Mode; defaults to auto
 
+	ManageFirewall bool // maintain skein's chains in iptables
+	LocalAPI       bool // close the port of Listen to other machines
+
 	SeccompDir string // directory of seccomp profiles that Pods may use; optional
 
 	// AddressProgram is the absolute path of the program that routes the addresses of pools whose

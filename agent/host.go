@@ -89,6 +89,8 @@ type Host struct {
 	Installer Installer
 	// Docker is the engine from which projects can move in.
 	Docker dockerguard.Host
+	// Firewall permits access to the firewall of the agent's network namespace.
+	Firewall bool
 }
 
 // A Network connects an agent to other hosts.

@@ -17,6 +17,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/skein-dev/skein/runtime/firewall"
 	"github.com/skein-dev/skein/runtime/floating"
 	"github.com/skein-dev/skein/runtime/loadbalancer"
 	"github.com/skein-dev/skein/runtime/logfiles"
@@ -65,7 +66,7 @@ func Clean(ctx context.Context, inst Installation, out io.Writer) error {
 	if err := errors.Join(clearUsers(configured), unmountInside(data)); err != nil {
 		return err
 	}
-	if err := removeNetwork(); err != nil {
+	if err := errors.Join(removeNetwork(), firewall.Remove(ctx)); err != nil {
 		return fmt.Errorf("remove cluster network: %w", err)
 	}
 	printf("network removed")

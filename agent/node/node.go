@@ -117,8 +117,9 @@ type Config struct {
 	// Listeners returns a Pod's listening TCP sockets. If it is nil, closed ports are not reported.
 	Listeners func(pod string) ([]netip.AddrPort, error)
 	// NetworkStatus is the result of the network self-test. It may be nil.
-	NetworkStatus StatusSource
-	RouterStatus  StatusSource // the HTTP router's status; may be nil
+	NetworkStatus  StatusSource
+	RouterStatus   StatusSource // the HTTP router's status; may be nil
+	FirewallStatus StatusSource // may be nil
 	// Pressure returns the host's current resource shortages and problems, as messages by condition
 	// type.
 	Pressure        func() map[string]string

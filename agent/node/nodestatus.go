@@ -23,12 +23,15 @@ func (n *Node) reportNodeStatus(ctx context.Context) error {
 	defer timer.Stop()
 	last := ""
 	wait := statusInterval
-	var network, router <-chan struct{}
+	var network, router, firewall <-chan struct{}
 	if n.cfg.NetworkStatus != nil {
 		network = n.cfg.NetworkStatus.Changed()
 	}
 	if n.cfg.RouterStatus != nil {
 		router = n.cfg.RouterStatus.Changed()
+	}
+	if n.cfg.FirewallStatus != nil {
+		firewall = n.cfg.FirewallStatus.Changed()
 	}
 	// Admission refuses the ports of a project that moves in for as long as the status lists Docker on them.
 	moves := n.cfg.Replica.Store().Changed(state.Selector{Kind: object.KindDockerProject})
@@ -56,6 +59,7 @@ func (n *Node) reportNodeStatus(ctx context.Context) error {
 		case <-runtimeChanged:
 		case <-network:
 		case <-router:
+		case <-firewall:
 		case <-moves.C():
 		case <-pressure:
 			wait = statusRecheckDelay
@@ -167,6 +171,9 @@ func nodeStatus(cfg Config, images []corev1.ContainerImage, pressure map[string]
 	}
 	if cfg.RouterStatus != nil {
 		cfg.RouterStatus.AddTo(status)
+	}
+	if cfg.FirewallStatus != nil {
+		cfg.FirewallStatus.AddTo(status)
 	}
 	return status
 }

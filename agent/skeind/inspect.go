@@ -49,6 +49,7 @@ func inspect(c *cli.Context) (*hostinfo.Report, error) {
 	r := &hostinfo.Report{
 		Name: cfg.Name, Advertise: cfg.Advertise, Listen: cfg.Listen, Join: cfg.Join, Init: cfg.Init, EncryptPods: cfg.EncryptPods,
 		PodNetwork: cfg.PodNetwork, DataDir: cfg.DataDir, Socket: cfg.Socket,
+		Firewall: &hostinfo.Firewall{Managed: cfg.ManageFirewall, LocalAPI: cfg.LocalAPI},
 	}
 	if err := inspectMembership(r, cfg); err != nil {
 		return nil, err

@@ -63,6 +63,8 @@ func runFlags() []cli.Flag {
 		&cli.StringFlag{Name: "docker-config", Usage: "Docker configuration `FILE` with registry credentials", Value: dockerConfig(), EnvVars: env("DOCKER_CONFIG")},
 		&cli.StringFlag{Name: "pod-network", Usage: "routing `MODE` for Pod traffic between nodes: auto, tunnel or direct", Value: "auto", EnvVars: env("POD_NETWORK")},
 		&cli.BoolFlag{Name: "encrypt-pods", Usage: "encrypt Pod traffic between nodes with WireGuard; must be the same on all nodes", EnvVars: env("ENCRYPT_PODS")},
+		&cli.BoolFlag{Name: "manage-firewall", Usage: "maintain the iptables rules that let Pod traffic pass Docker's and the host's firewall", EnvVars: env("MANAGE_FIREWALL")},
+		&cli.BoolFlag{Name: "local-api", Usage: "let only this host and its Pods reach the API, so that no node can join", EnvVars: env("LOCAL_API")},
 		&cli.StringFlag{Name: "seccomp-dir", Usage: "`DIR` with the seccomp profiles that Pods may use", Value: "/etc/skein/seccomp", EnvVars: env("SECCOMP_DIR")},
 		&cli.Float64Flag{Name: "image-gc-high", Usage: "disk usage, in `PERCENT`, at which unused images are deleted", Value: 85, EnvVars: env("IMAGE_GC_HIGH")},
 		&cli.Float64Flag{Name: "image-gc-low", Usage: "disk usage, in `PERCENT`, at which image deletion stops", Value: 80, EnvVars: env("IMAGE_GC_LOW")},
@@ -235,6 +237,7 @@ func agentCommand() *cli.Command {
 			if err := allowHostActions(&cfg); err != nil {
 				return err
 			}
+			cfg.Host.Firewall = true
 			cfg.Heartbeat = shim.TakeHeartbeat()
 			if err := server.RelaxTimers(); err != nil {
 				cfg.Logger.Debug("cannot raise the agent's timer slack", "err", err)
@@ -300,6 +303,8 @@ func config(c *cli.Context) (agent.Config, error) {
 	cfg.RegistryConfig = c.String("registry-config")
 	cfg.RegistryKeys = c.String("docker-config")
 	cfg.AddressProgram = c.String("address-program")
+	cfg.ManageFirewall = c.Bool("manage-firewall")
+	cfg.LocalAPI = c.Bool("local-api")
 	cfg.SeccompDir = c.String("seccomp-dir")
 	cfg.ForbidUpgrades = c.Bool("forbid-upgrades")
 	cfg.PodLimit = c.Int64("max-pods")

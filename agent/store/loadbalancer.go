@@ -314,6 +314,6 @@ func (s *Store) warnExposed(set *changeSet, i int) ([]string, error) {
 		p := exposed[0]
 		limit = fmt.Sprintf(`use "127.0.0.1:%d:%s" in the Compose file to allow access only from the service's own node`, p.Port, p.TargetPort.String())
 	}
-	return []string{fmt.Sprintf("service %q exposes %s on %s to all clients, bypassing the nodes' firewalls; %s",
+	return []string{fmt.Sprintf("service %q exposes %s on %s to all clients, bypassing the nodes' rules for incoming traffic; %s",
 		svc.Name, strings.Join(ports, ", "), where, limit)}, nil
 }

@@ -45,5 +45,5 @@ func TestWarningOmitsPortsOfProxy(t *testing.T) {
 	_, apply := portsFixture(t)
 	proxy := `{apiVersion: v1, kind: Service, metadata: {name: proxy, annotations: {` + networking.AnnotationComposePorts + `: "true"}},
 		spec: {type: LoadBalancer, ports: [{name: http, port: 80}, {name: https, port: 443}, {name: admin, port: 8080}]}}`
-	apply(proxy, `exposes 8080/TCP on every node to all clients, bypassing the nodes' firewalls; use "127.0.0.1:8080:8080"`)
+	apply(proxy, `exposes 8080/TCP on every node to all clients, bypassing the nodes' rules for incoming traffic; use "127.0.0.1:8080:8080"`)
 }

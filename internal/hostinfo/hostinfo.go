@@ -19,6 +19,7 @@ type Report struct {
 	PodNetwork  string         `json:"podNetwork"`
 	DataDir     string         `json:"dataDir"`
 	Socket      string         `json:"socket"`
+	Firewall    *Firewall      `json:"firewall"` // nil up to release 0.7.0
 
 	// Ranges are those of the host's cluster or, if it has none, of a cluster that it would create.
 	Ranges    Ranges       `json:"ranges"`
@@ -35,6 +36,12 @@ type Report struct {
 	// MirrorProblem says what the host lacks for mirrored volumes, and how to fix that. It is empty if
 	// the host lacks nothing, and in release 0.4.0.
 	MirrorProblem string `json:"mirrorProblem"`
+}
+
+// Firewall holds the settings --manage-firewall and --local-api.
+type Firewall struct {
+	Managed  bool `json:"managed"`
+	LocalAPI bool `json:"localAPI"`
 }
 
 // Ranges are a cluster's address ranges.

@@ -18,8 +18,6 @@ func TestDetect(t *testing.T) {
 		docker    = "iptables -P FORWARD DROP; iptables -N DOCKER-USER; iptables -A FORWARD -j DOCKER-USER;"
 		ufw       = "iptables -P INPUT DROP; iptables -P FORWARD DROP; iptables -N ufw-user-input;"
 		firewalld = "nft 'add table inet firewalld; add chain inet firewalld filter_FORWARD { type filter hook forward priority 10; }; add rule inet firewalld filter_FORWARD reject';"
-		ufwRoutes = "ufw route allow from 10.64.0.0/12; ufw route allow to 10.64.0.0/12"
-		dockerFix = "iptables -I DOCKER-USER -s 10.64.0.0/12 -j ACCEPT; iptables -I DOCKER-USER -d 10.64.0.0/12 -j ACCEPT"
 	)
 	legacy := strings.NewReplacer("iptables", "iptables-legacy").Replace
 	type commands struct{ Forward, UDP string }
@@ -28,12 +26,12 @@ func TestDetect(t *testing.T) {
 		want  commands
 	}{
 		"none":           {"nft 'add table ip own; add chain ip own c { type filter hook input priority 0; policy drop; }'; iptables -P FORWARD ACCEPT; iptables-legacy -P INPUT ACCEPT", commands{}},
-		"Docker":         {docker, commands{dockerFix, ""}},
-		"legacy Docker":  {legacy(docker), commands{legacy(dockerFix), ""}},
-		"ufw and Docker": {ufw + docker, commands{ufwRoutes, "ufw allow 4789/udp"}},
-		"legacy ufw":     {legacy(ufw), commands{ufwRoutes, "ufw allow 4789/udp"}},
+		"Docker":         {docker, commands{ManageCommand, ""}},
+		"legacy Docker":  {legacy(docker), commands{ManageCommand, ""}},
+		"ufw and Docker": {ufw + docker, commands{ManageCommand, "ufw allow 4789/udp"}},
+		"legacy ufw":     {legacy(ufw), commands{ManageCommand, "ufw allow 4789/udp"}},
 		"firewalld and Docker": {firewalld + docker, commands{
-			"firewall-cmd --permanent --zone=trusted --add-source=10.64.0.0/12; " + strings.Join(AllowClientsInFirewalld(), "; ") + "; " + dockerFix, "",
+			"firewall-cmd --permanent --zone=trusted --add-source=10.64.0.0/12; " + strings.Join(AllowClientsInFirewalld(), "; ") + "; " + ManageCommand, "",
 		}},
 		"iptables rule": {"iptables -A INPUT -p udp -j REJECT", commands{"", "iptables -I INPUT -p udp --dport 4789 -j ACCEPT"}},
 		"nftables": {

@@ -1,8 +1,9 @@
 // Package firewall finds the packet filters that other programs have installed on this host, and
-// returns the commands that let the cluster's traffic through them. The package does not change any
-// rules, for two reasons. In netfilter, an "accept" in one table does not override a "drop" in
-// another. And rules that are added without using the filter's manager are lost when the manager
-// reloads.
+// returns the commands that let the cluster's traffic through them.
+//
+// In netfilter, an "accept" in one table does not override a "drop" in another. Forwarded packets
+// therefore need rules among those of iptables, which [Chains] describes. The package changes no rule
+// of another program.
 package firewall
 
 import (
@@ -41,32 +42,33 @@ type Host struct {
 type Fix struct {
 	Managers []Manager
 	Commands []string // for a root shell
-}
-
-// Volatile reports whether a reboot undoes some of the commands. Only ufw and firewalld save their
-// rules.
-func (f Fix) Volatile() bool {
-	return slices.ContainsFunc(f.Managers, func(m Manager) bool { return m != UFW && m != Firewalld })
+	Volatile bool     // a reboot undoes some of the commands
 }
 
 const firewalldReload = "firewall-cmd --reload"
 
-// AllowForwarding returns the fix for packets from and to Pods.
+// ManageCommand makes the agent maintain its Chains.
+const ManageCommand = "echo SKEIN_MANAGE_FIREWALL=true >>/etc/default/skein && systemctl restart skein"
+
+// AllowForwarding returns the fix for packets from and to Pods. Visitors of published ports still pass
+// the owner's rules.
 func (h Host) AllowForwarding(pods netip.Prefix) Fix {
-	return fix(h.Forward, func(f Filter) []string {
+	out := fix(h.Forward, func(f Filter) []string {
 		switch f.Manager {
-		case UFW:
-			return []string{fmt.Sprintf("ufw route allow from %s", pods), fmt.Sprintf("ufw route allow to %s", pods)}
 		case Firewalld:
 			return append([]string{trustInFirewalld(pods)}, AllowClientsInFirewalld()...)
 		case NFTables:
-			return []string{f.nft("ip saddr %s", pods), f.nft("ip daddr %s", pods)}
-		case Docker:
-			return []string{f.iptables("DOCKER-USER -s %s", pods), f.iptables("DOCKER-USER -d %s", pods)}
+			return []string{
+				f.nft("ip saddr %s", pods),
+				f.nft("ip daddr %s ct status and dnat == 0", pods),
+				fmt.Sprintf("nft add rule %s ip daddr %s accept", f.Chain, pods),
+			}
 		default:
-			return []string{f.iptables("FORWARD -s %s", pods), f.iptables("FORWARD -d %s", pods)}
+			return []string{ManageCommand}
 		}
 	})
+	out.Volatile = slices.Contains(out.Managers, NFTables)
+	return out
 }
 
 // AllowDNS returns the fix for Pods' UDP and TCP queries to the resolver on this host.
@@ -158,6 +160,7 @@ func fix(filters []Filter, commands func(Filter) []string) Fix {
 			out.Managers = append(out.Managers, f.Manager)
 		}
 		out.Commands = append(out.Commands, commands(f)...)
+		out.Volatile = out.Volatile || f.Manager != UFW && f.Manager != Firewalld // only these save their rules
 	}
 	return out
 }

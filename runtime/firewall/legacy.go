@@ -2,15 +2,13 @@ package firewall
 
 import (
 	"encoding/binary"
-	"errors"
 	"fmt"
-	"io/fs"
-	"os"
-	"slices"
-	"strings"
+	"hash/crc32"
 	"unsafe"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/skein-dev/skein/internal/packetfilter"
 )
 
 // Socket options and layouts of linux/netfilter_ipv4/ip_tables.h.
@@ -29,9 +27,10 @@ const (
 	entriesRules = 32 + int(unsafe.Sizeof(uintptr(0)))
 
 	// struct ipt_entry
-	entryTarget = 88
-	entryNext   = 90
-	entryLen    = 112
+	entryTarget   = 88
+	entryNext     = 90
+	entryCounters = 96
+	entryLen      = 112
 
 	// struct xt_entry_target
 	targetName = 2
@@ -42,30 +41,45 @@ const (
 
 // legacyChains lists the chains of the legacy iptables "filter" table, if it is in use.
 func legacyChains() ([]chain, error) {
-	// Querying a table that is not listed here would create it.
-	names, err := os.ReadFile("/proc/thread-self/net/ip_tables_names")
-	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+	info, rules, err := readLegacy()
+	if rules == nil {
 		return nil, err
 	}
-	if !slices.Contains(strings.Fields(string(names)), "filter") {
-		return nil, nil
+	return parseLegacy(info, rules), nil
+}
+
+// legacyChecksum returns a value that changes with the legacy "filter" table. It is 0 if the table is
+// not in use.
+func legacyChecksum() (uint32, error) {
+	_, rules, err := readLegacy()
+	for at := 0; at+entryLen <= len(rules); {
+		clear(rules[at+entryCounters : at+entryLen])
+		at += max(int(binary.NativeEndian.Uint16(rules[at+entryNext:])), entryLen)
+	}
+	return crc32.ChecksumIEEE(rules), err
+}
+
+// readLegacy returns the header and the rules of the legacy "filter" table, if it is in use.
+func readLegacy() (info [infoLen]byte, rules []byte, _ error) {
+	if !packetfilter.HasLegacyFilter("iptables") { // querying the table would create it
+		return info, nil, nil
 	}
 	fd, err := unix.Socket(unix.AF_INET, unix.SOCK_RAW|unix.SOCK_CLOEXEC, unix.IPPROTO_RAW)
 	if err != nil {
-		return nil, fmt.Errorf("open iptables: %w", err)
+		return info, nil, fmt.Errorf("open iptables: %w", err)
 	}
 	defer unix.Close(fd)
-	info := make([]byte, infoLen)
-	if err := queryFilterTable(fd, iptGetInfo, info); err != nil {
-		return nil, err
+
+	if err := queryFilterTable(fd, iptGetInfo, info[:]); err != nil {
+		return info, nil, err
 	}
 	size := binary.NativeEndian.Uint32(info[infoSize:])
 	entries := make([]byte, entriesRules+int(size))
 	binary.NativeEndian.PutUint32(entries[entriesSize:], size)
 	if err := queryFilterTable(fd, iptGetEntries, entries); err != nil {
-		return nil, err
+		return info, nil, err
 	}
-	return parseLegacy([infoLen]byte(info), entries[entriesRules:]), nil
+	return info, entries[entriesRules:], nil
 }
 
 func queryFilterTable(fd, option int, buf []byte) error {

@@ -33,6 +33,8 @@ func explainNode(e *kind.Explanation, n *corev1.Node, facts kind.Facts) {
 			if why := RouterProblem(n); why != "" {
 				e.Add("router", since, "The node "+routerEffect(n)+": "+c.Reason, why)
 			}
+		case c.Type == NodeFirewallApplies:
+			e.Add("firewall", since, "The node's firewall needs attention: "+c.Reason, c.Message)
 		case c.Reason == ReasonPrerequisiteMissing:
 			e.Add("prerequisite", since, "Missing host prerequisite: "+string(c.Type), c.Message)
 		case c.Status == corev1.ConditionTrue:

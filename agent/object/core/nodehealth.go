@@ -23,7 +23,7 @@ func nodeHealth(node *corev1.Node, _ func() []*corev1.Pod) kind.Health {
 			if cond.Status == corev1.ConditionTrue && NodeStatus(node) == "Ready" {
 				out.Add(string(cond.Type), fmt.Sprintf("node %s fails the network self-test (see \"skein doctor net\"): %s", node.Name, cond.Message))
 			}
-		case cond.Type == NodeRouterReady: // reported below, because it does not affect Pods
+		case cond.Type == NodeRouterReady, cond.Type == NodeFirewallApplies: // reported below, because they do not affect Pods
 		case cond.Type == NodeDiskSlow && cond.Status == corev1.ConditionTrue:
 			out.Add(string(cond.Type), fmt.Sprintf("node %s accepts no new Pods as long as enough other nodes are healthy (%s): %s", node.Name, cond.Type, cond.Message))
 		case cond.Type != corev1.NodeReady && cond.Status == corev1.ConditionTrue:
@@ -41,6 +41,9 @@ func nodeHealth(node *corev1.Node, _ func() []*corev1.Pod) kind.Health {
 	}
 	if why := RouterProblem(node); why != "" {
 		out.Add("router", fmt.Sprintf("node %s %s: %s", node.Name, routerEffect(node), why))
+	}
+	if c := NodeCondition(node, NodeFirewallApplies); c.Status == corev1.ConditionFalse {
+		out.Add("firewall", fmt.Sprintf("the firewall of node %s needs attention: %s", node.Name, c.Message))
 	}
 	for _, problem := range prerequisiteProblems(node) {
 		out.Add("prerequisite", problem)

@@ -282,7 +282,9 @@ func (d *description) node(n *corev1.Node) error {
 	var listening []string
 	for _, a := range n.Status.Addresses {
 		switch a.Type {
-		case networking.AddressReturn, networking.AddressSubnet, networking.AddressGateway: // internal
+		case networking.AddressReturn, networking.AddressSubnet, networking.AddressGateway, core.AddressPodRange: // internal
+		case core.AddressAPI:
+			d.put("API", "closed to other machines")
 		case core.AddressPodNetwork:
 			d.put("Pod network", a.Address)
 		case networking.AddressListener:

@@ -116,7 +116,7 @@ func blocked(reason string, fix firewall.Fix, symptom, traffic, otherCause strin
 
 // persistence returns the sentence that makes a fix survive a reboot, or "" if it needs none.
 func persistence(fix firewall.Fix) string {
-	if !fix.Volatile() {
+	if !fix.Volatile {
 		return ""
 	}
 	return " Also add the rules to those that the host loads at boot."

@@ -177,8 +177,8 @@ func TestFaultIsReportedOnceAndCleared(t *testing.T) {
 		reason, message string
 	}{
 		"DNS":                        {auto, PathDirect, faults{dns: true}, core.ReasonDNSBlocked, "Run as root on n1: ufw allow from 10.64.0.0/12 to 169.254.53.53 port 53"},
-		"forwarding":                 {auto, PathDirect, faults{forward: true}, core.ReasonForwardingBlocked, "forwarded packets. Run as root on n1: ufw route allow from 10.64.0.0/12 && ufw route allow to 10.64.0.0/12"},
-		"both":                       {auto, PathDirect, faults{forward: true, dns: true}, core.ReasonForwardingBlocked, "ufw route allow to 10.64.0.0/12 && ufw allow from"},
+		"forwarding":                 {auto, PathDirect, faults{forward: true}, core.ReasonForwardingBlocked, "forwarded packets. Run as root on n1: " + firewall.ManageCommand},
+		"both":                       {auto, PathDirect, faults{forward: true, dns: true}, core.ReasonForwardingBlocked, firewall.ManageCommand + " && ufw allow from"},
 		"Service":                    {auto, PathDirect, faults{service: true}, core.ReasonServiceUnreachable, "cannot reach Services"},
 		"setup":                      {auto, PathDirect, faults{setup: errors.New("no veth")}, core.ReasonProbeSetupFailed, "no veth"},
 		"VXLAN":                      {auto, PathVXLAN, faults{tunnel: true}, core.ReasonPeerUnreachable, "ufw allow 4789/udp"},
@@ -355,10 +355,12 @@ func TestAdviceSurvivesReboot(t *testing.T) {
 		forwarding := blocked("", host.AllowForwarding(netip.MustParsePrefix("10.64.0.0/12")), "", "", "")
 		tunnel, _ := openTunnel(host, 4789)
 
-		for _, text := range []string{forwarding.Text, tunnel} {
-			if got := strings.Contains(text, "loads at boot"); got != volatile {
-				t.Errorf("%s: %q mentions the boot: got %t, want %t", manager, text, got, volatile)
-			}
+		if got := strings.Contains(tunnel, "loads at boot"); got != volatile {
+			t.Errorf("%s: %q mentions the boot: got %t, want %t", manager, tunnel, got, volatile)
+		}
+		// The agent restores its own rules.
+		if got := strings.Contains(forwarding.Text, "loads at boot"); got != (manager == firewall.NFTables) {
+			t.Errorf("%s: %q mentions the boot: %t", manager, forwarding.Text, got)
 		}
 	}
 }

@@ -113,7 +113,7 @@ func (p *Planner) checkFirewall(ctx context.Context, plan *Plan) (string, error)
 		ports = "ports "
 	}
 	where := p.cfg.Node
-	if fix.Volatile() {
+	if fix.Volatile {
 		where += ", and add to the rules that it loads at boot"
 	}
 	return fmt.Sprintf("the host firewall (%s) blocks the router's %s; run as root on %s: %s",
