@@ -20,6 +20,7 @@ func upCommand(s *cmdutil.Session) *cli.Command {
 		&cli.StringFlag{Name: "service-cidr", Usage: "address `RANGE` of a new cluster's Services"},
 		&cli.BoolFlag{Name: "allow-cidr-overlap", Usage: "accept new hosts whose networks overlap the Pod or Service range"},
 		&cli.BoolFlag{Name: "skip-firewall", Usage: "change no firewall rules, because you manage them yourself"},
+		&cli.BoolFlag{Name: "apply-firewall", Usage: "make your firewall rules apply to the published ports of nodes that 0.7.0 or earlier installed"},
 		&cli.BoolFlag{Name: "no-mirror", Usage: "give a new cluster plain directories as volumes, and do not suggest mirrors"},
 		&cli.StringSliceFlag{Name: "set", Usage: "add `VARIABLE=VALUE` to /etc/default/skein on new nodes; may be repeated"},
 	)
@@ -95,6 +96,10 @@ func runUp(s *cmdutil.Session, c *cli.Context) error {
 		opt.Settings["SKEIN_ALLOW_CIDR_OVERLAP"] = "true"
 	}
 	opt.SkipFirewall = c.Bool("skip-firewall")
+	opt.ApplyFirewall = c.Bool("apply-firewall")
+	if opt.SkipFirewall && opt.ApplyFirewall {
+		return clierr.Usage("", "--apply-firewall and --skip-firewall cannot be combined")
+	}
 	opt.NoMirror = c.Bool("no-mirror")
 	return provision.Up(c.Context, s, c.Args().Slice(), opt)
 }

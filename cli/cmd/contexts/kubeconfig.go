@@ -86,6 +86,7 @@ func runKubeconfig(s *cmdutil.Session, c *cli.Context) error {
 	}
 	fmt.Fprint(s.Stderr, server.Notes)
 	if file == nil {
+		fmt.Fprint(s.Stderr, cluster.LocalAPIWarning(c.Context))
 		return kubeconfig.Print(s.Stdout, entry)
 	}
 	if err := file.Merge(entry); err != nil {

@@ -107,6 +107,8 @@ func createToken(s *cmdutil.Session, c *cli.Context) error {
 			return err
 		}
 	}
+	fmt.Fprint(s.Stderr, cluster.LocalAPIWarning(c.Context))
+
 	switch {
 	case asJSON:
 		return printTokenJSON(s, response, access)

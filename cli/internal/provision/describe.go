@@ -19,11 +19,8 @@ func (st *step) actions() []string {
 	default:
 		lines = append(lines, "install "+filepath.Base(st.file.Path))
 	}
-	for _, command := range slices.Concat(st.dockerCommands, st.commands) {
+	for _, command := range slices.Concat(st.commands, st.removals) {
 		lines = append(lines, "run: "+command)
-	}
-	if len(st.dockerCommands) > 0 {
-		lines = append(lines, "install "+dockerUnitName+", which adds the iptables rules again after a reboot")
 	}
 	for _, key := range slices.Sorted(maps.Keys(st.changes)) {
 		lines = append(lines, fmt.Sprintf("set %s=%s", key, st.changes[key]))
@@ -38,6 +35,8 @@ func (st *step) actions() []string {
 		lines = append(lines, "join the cluster")
 	case !st.active() || !st.enabled:
 		lines = append(lines, "enable and start the agent")
+	case len(st.changes) > 0 || len(st.removals) > 0:
+		lines = append(lines, "restart the agent; containers keep running")
 	}
 	return lines
 }
@@ -62,6 +61,9 @@ func (p *plan) describe(kubeconfig string) string {
 	network := map[bool]string{false: "private", true: "public"}[p.public]
 	traffic := map[bool]string{false: "not encrypted", true: "encrypted with WireGuard"}[p.encrypt]
 	fmt.Fprintf(&b, "  Network: %s; Pod traffic is %s\n  Ranges:  %s for Pods, %s for Services\n", network, traffic, p.ranges.Pods, p.ranges.Services)
+	if note := p.apiNote(); note != "" {
+		fmt.Fprintf(&b, "  API:     %s\n", note)
+	}
 	if p.mirrors.summary != "" {
 		fmt.Fprintf(&b, "  Volumes: %s\n", p.mirrors.summary)
 	}

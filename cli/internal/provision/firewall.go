@@ -15,6 +15,7 @@ import (
 // A firewall is the output of firewall.sh.
 type firewall struct {
 	filters []packetfilter.Filter
+	dumps   []packetfilter.Dump
 	links   map[netip.Addr]string // the interface of each address
 	uplink  string                // the interface of the default route
 
@@ -24,8 +25,9 @@ type firewall struct {
 	zone          string   // firewalld's zone of the uplink
 	savedPolicies []string // of firewalld
 	unsaved       bool     // a reload of firewalld would lose rules
-	docker        []string // the chain DOCKER-USER; empty without Docker
-	hasDockerUnit bool
+
+	hasDocker     bool
+	hasDockerUnit bool // see dockerUnit
 
 	// The files from which the host loads plain rules at boot, and the tables in nftFile.
 	iptablesFile, nftFile string
@@ -41,7 +43,7 @@ const (
 var firewallScript string
 
 func (h *host) readFirewall(ctx context.Context) error {
-	out, err := h.query(ctx, firewallScript, map[string]string{"comment": nodeComment, "policy": nodePolicy})
+	out, err := h.query(ctx, firewallScript, map[string]string{"comment": nodeComment, "policy": nodePolicy, "unit": dockerUnit})
 	if err != nil {
 		return fmt.Errorf("read the firewall's rules: %w", err)
 	}
@@ -55,7 +57,7 @@ func parseFirewall(text string) firewall {
 	one := func(key string) string { return cmp.Or(all[key]...) }
 	f := firewall{
 		links: map[netip.Addr]string{}, uplink: one("uplink"), manager: one("manager"), nodeRules: all["noderule"],
-		zone: one("zone"), savedPolicies: all["savedpolicy"], unsaved: one("unsaved") != "", docker: all["docker"],
+		zone: one("zone"), savedPolicies: all["savedpolicy"], unsaved: one("unsaved") != "", hasDocker: one("docker") != "",
 		iptablesFile: one("iptablesfile"), nftFile: one("nftfile"), nftTables: all["nfttable"],
 		hasDockerUnit: one("dockerunit") != "",
 	}
@@ -66,9 +68,10 @@ func parseFirewall(text string) firewall {
 		}
 	}
 
-	f.filters = packetfilter.ParseIPTables("iptables", all["iptables"])
+	f.dumps = []packetfilter.Dump{{Program: "iptables", Lines: all["iptables"]}, {Program: "iptables-legacy", Lines: all["legacy"]}}
+	f.filters = f.dumps[0].Filters()
 	listedTwice := len(f.filters) > 0 && one("backend") == "nft"
-	f.filters = append(f.filters, packetfilter.ParseIPTables("iptables-legacy", all["legacy"])...)
+	f.filters = append(f.filters, f.dumps[1].Filters()...)
 	for _, table := range all["nft"] {
 		filters, _ := packetfilter.ParseNFTables(table) // old versions print invalid JSON for the rules of iptables
 		f.filters = append(f.filters, slices.DeleteFunc(filters, func(filter packetfilter.Filter) bool {
@@ -89,27 +92,24 @@ func (f *firewall) manages(filter packetfilter.Filter) bool {
 	return false
 }
 
-// needsDockerRules reports whether Docker may drop Pod traffic. ufw's rules override Docker's policy.
-func (f *firewall) needsDockerRules() bool { return len(f.docker) > 0 && f.manager != ufw }
+// isAgents reports whether the agent admits the cluster's traffic in a filter, if it manages the firewall.
+func isAgents(filter packetfilter.Filter) bool { return filter.Forward && filter.Program != "nft" }
 
-// managed returns the filters that the host's manager can open.
+// managed returns the filters that the host's manager must open.
 func (f *firewall) managed() filterSet {
-	return slices.DeleteFunc(slices.Clone(f.filters), func(filter packetfilter.Filter) bool { return !f.manages(filter) })
+	return slices.DeleteFunc(slices.Clone(f.filters), func(filter packetfilter.Filter) bool { return !f.manages(filter) || isAgents(filter) })
 }
 
-// plain returns the rules that only the user can change. They include those that precede the chains of
-// ufw or Docker.
+// plain returns the rules that only the user can change. They include those that precede the chains of ufw.
 func (f *firewall) plain() filterSet {
 	var out filterSet
 	for _, filter := range f.filters {
 		switch {
-		case f.manages(filter) && f.manager == ufw:
-			out = append(out, filter.Accepting("ufw-user-input", "ufw-user-forward"))
-		case f.manages(filter):
-		case f.needsDockerRules() && filter.Program == "iptables":
-			out = append(out, filter.Accepting("DOCKER-USER"))
-		default:
+		case isAgents(filter):
+		case !f.manages(filter):
 			out = append(out, filter)
+		case f.manager == ufw:
+			out = append(out, filter.Accepting("ufw-user-input"))
 		}
 	}
 	return out

@@ -21,7 +21,6 @@ fi
 
 if has iptables; then
 	iptables-save | sed 's/^/iptables=/'
-	if has dockerd; then iptables -S DOCKER-USER | sed 's/^/docker=/'; fi
 	if iptables --version | grep -q nf_tables; then
 		echo "backend=nft"
 		if grep -qx filter /proc/net/ip_tables_names; then iptables-legacy-save | sed 's/^/legacy=/'; fi
@@ -34,9 +33,11 @@ nft list tables | while read -r _ family name; do
 	esac
 done
 
+if has dockerd; then echo "docker=true"; fi
+if [ -e "$unit" ]; then echo "dockerunit=true"; fi
+
 # The files from which the host loads its rules at boot.
 enabled() { systemctl is-enabled --quiet "$1"; }
-if enabled skein-docker.service; then echo "dockerunit=true"; fi
 for pair in netfilter-persistent:/etc/iptables/rules.v4 iptables:/etc/sysconfig/iptables iptables:/etc/iptables/iptables.rules; do
 	if [ -f "${pair#*:}" ] && enabled "${pair%%:*}"; then echo "iptablesfile=${pair#*:}"; fi
 done

@@ -17,6 +17,8 @@ const (
 	fromPods
 	toPods
 	podAPI
+	podRelay
+	podTunnel // VXLAN inside WireGuard
 	podDNS
 )
 
@@ -28,14 +30,19 @@ type flow struct {
 	isNew   bool                  // one of its ends is not a node yet
 }
 
-// The addresses of the node's name server and of its router.
+// The addresses of the node's name server, of its router and of its relay.
 var (
 	resolverAddress = netip.MustParsePrefix("169.254.53.53/32")
 	routerAddress   = netip.MustParsePrefix("169.254.53.80/32")
+	relayAddress    = netip.MustParsePrefix("169.254.53.81/32")
 )
 
-// podLink is like the name of a Pod's interface.
-const podLink = "sk-p0"
+const relayPort = 7481
+
+const (
+	podLink       = packetfilter.PodLink
+	wireGuardLink = "sk-wg"
+)
 
 // A peer is a source address of a node.
 type peer struct {
@@ -53,7 +60,12 @@ func withProtocols(p packetfilter.Packet, protocols ...string) []packetfilter.Pa
 }
 
 // publicPorts returns the TCP ports of the API and the router.
-func (st *step) publicPorts() []uint16 { return []uint16{st.report.Listen.Port(), 80, 443} }
+func (st *step) publicPorts() []uint16 {
+	if st.localAPI {
+		return []uint16{80, 443}
+	}
+	return []uint16{st.report.Listen.Port(), 80, 443}
+}
 
 // publicPacket returns a connection from anywhere to a TCP port of the host.
 func (st *step) publicPacket(port uint16) packetfilter.Packet {
@@ -104,6 +116,8 @@ func (p *plan) isRestricted(st *step, port uint16) bool {
 	switch {
 	case filters.passes(packet):
 		return false
+	case st.opensAPI && port == st.report.Listen.Port(): // skein has kept it closed, except to Pods
+		return slices.ContainsFunc(filters, func(f packetfilter.Filter) bool { return filterSet{f.IgnoringSource(p.ranges.Pods)}.restricts(packet) })
 	case filters.restricts(packet):
 		return true
 	case st.action == keep:
@@ -149,6 +163,13 @@ func (p *plan) podFlows(st *step) []flow {
 		_, to := st.firewall.arrival(st.address.Addr())
 		request := packetfilter.Packet{In: podLink, From: p.ranges.Pods, To: to, Port: st.report.Listen.Port()}
 		flows = append(flows, flow{kind: podAPI, name: "API requests from Pods", packets: withProtocols(request, "tcp")})
+	}
+
+	held := packetfilter.Packet{In: podLink, From: p.ranges.Pods, To: relayAddress, Port: relayPort}
+	flows = append(flows, flow{kind: podRelay, name: "connections from Pods to the relay", packets: withProtocols(held, "tcp")})
+	if p.encrypt {
+		inner := packetfilter.Packet{In: wireGuardLink, From: p.ranges.Pods, To: p.ranges.Pods, Port: vxlanPort}
+		flows = append(flows, flow{kind: podTunnel, name: "the tunnel inside WireGuard", packets: withProtocols(inner, "tcp", "udp")})
 	}
 	return append(flows, p.dnsFlow(st))
 }

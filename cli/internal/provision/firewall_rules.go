@@ -37,12 +37,12 @@ func ufwRule(fl flow) string {
 		return fmt.Sprintf("allow %d/tcp", p.Port)
 	case floatingPort:
 		return fmt.Sprintf("allow to %s port %d,%d proto tcp", p.To.Addr(), p.Port, fl.packets[1].Port)
-	case fromPods:
-		return "route allow from " + p.From.String()
-	case toPods:
-		return "route allow to " + p.To.String()
 	case podAPI:
 		return fmt.Sprintf("allow from %s to any port %d proto tcp", p.From, p.Port)
+	case podRelay:
+		return fmt.Sprintf("allow from %s to %s port %d proto tcp", p.From, p.To.Addr(), p.Port)
+	case podTunnel:
+		return fmt.Sprintf("allow from %s to any port %d", p.From, p.Port)
 	case podDNS:
 		return fmt.Sprintf("allow from %s to %s port %d", p.From, p.To.Addr(), p.Port)
 	}
@@ -67,7 +67,7 @@ func (f *firewall) firewalldCommands(flows []flow) []string {
 		switch fl.kind {
 		case publicPort:
 			saved = append(saved, f.zoneOption()+fmt.Sprintf("--add-port=%d/tcp", p.Port))
-		case fromPods, podAPI, podDNS:
+		case fromPods, podAPI, podRelay, podTunnel, podDNS:
 			saved = appendNew(saved, "--zone=trusted --add-source="+p.From.String())
 		case toPods:
 			saved = appendNew(saved, "--zone=trusted --add-source="+p.To.String())
@@ -151,46 +151,6 @@ func (f *firewall) closeCommands(peers []peer) []string {
 	return commands
 }
 
-// dockerRules let Pod traffic pass, because Docker sets the FORWARD policy to DROP. It may do so only
-// at the next boot, so they are added even if the traffic passes now.
-func dockerRules(pods netip.Prefix) []string {
-	return []string{"DOCKER-USER -s " + pods.String() + " -j ACCEPT", "DOCKER-USER -d " + pods.String() + " -j ACCEPT"}
-}
-
-func (f *firewall) dockerCommands(pods netip.Prefix) []string {
-	var commands []string
-	for _, rule := range dockerRules(pods) {
-		if f.needsDockerRules() && !slices.Contains(f.docker, "-A "+rule) {
-			commands = append(commands, "iptables -I "+rule)
-		}
-	}
-
-	addedByHand := f.needsDockerRules() && len(commands) == 0 && !f.hasDockerUnit
-	if addedByHand { // a reboot would lose them
-		return []string{"systemctl start " + dockerUnitName}
-	}
-	return commands
-}
-
-const dockerUnitName = "skein-docker.service"
-
-// dockerUnit returns a systemd unit that restores dockerRules after a reboot. The package's postrm
-// reads the rules from it.
-//
-// The unit runs before Docker, which blocks forwarded packets long before it has started all its
-// containers. Docker keeps the rules that it finds in DOCKER-USER.
-func dockerUnit(pods netip.Prefix) string {
-	var b strings.Builder
-	b.WriteString("[Unit]\nDescription=Allow skein's Pod traffic through Docker's firewall rules\n")
-	b.WriteString("After=network.target firewalld.service\nBefore=docker.service\n\n[Service]\nType=oneshot\n")
-	b.WriteString("ExecStart=/bin/sh -c 'iptables -w -S DOCKER-USER >/dev/null 2>&1 || iptables -w -N DOCKER-USER'\n")
-	for _, rule := range dockerRules(pods) {
-		fmt.Fprintf(&b, "ExecStart=/bin/sh -c 'iptables -w -C %s 2>/dev/null || iptables -w -I %[1]s'\n", rule)
-	}
-	b.WriteString("\n[Install]\nWantedBy=docker.service\n")
-	return b.String()
-}
-
 // safeName matches names that have no character that is special to a shell.
 var safeName = regexp.MustCompile(`^[\w. -]+$`)
 
@@ -223,15 +183,18 @@ func (f *firewall) plainAdvice(flows []flow) string {
 			commands = appendNew(commands, "echo >>"+f.nftFile)
 		}
 
-		for _, p := range packets {
-			switch {
-			case filter.Program != "nft":
+		if filter.Program != "nft" {
+			for _, p := range packets {
 				commands = appendNew(commands, filter.Program+" "+iptablesRule(filter, p))
-			case inNFTFile:
-				commands = appendNew(commands, fmt.Sprintf("nft %s && echo '%[1]s' >>%s", nftRule(filter, p), f.nftFile))
-			default:
-				commands = appendNew(commands, "nft "+nftRule(filter, p))
 			}
+			continue
+		}
+		for _, rule := range nftRules(filter, packets) {
+			command := "nft " + rule
+			if inNFTFile {
+				command += fmt.Sprintf(" && echo '%s' >>%s", rule, f.nftFile)
+			}
+			commands = appendNew(commands, command)
 		}
 	}
 
@@ -249,7 +212,7 @@ func ruleParts(p packetfilter.Packet, from, to, port string) string {
 	if p.From != packetfilter.Anywhere {
 		parts = append(parts, fmt.Sprintf(from, strings.TrimSuffix(p.From.String(), "/32")))
 	}
-	if p.Forwarded && p.To != packetfilter.Anywhere || p.To == resolverAddress || p.To == routerAddress {
+	if p.Forwarded && p.To != packetfilter.Anywhere || slices.Contains([]netip.Prefix{resolverAddress, routerAddress, relayAddress}, p.To) {
 		parts = append(parts, fmt.Sprintf(to, strings.TrimSuffix(p.To.String(), "/32")))
 	}
 	if p.Port != 0 {
@@ -262,6 +225,24 @@ func iptablesRule(filter packetfilter.Filter, p packetfilter.Packet) string {
 	return "-I " + filter.Chain + " " + ruleParts(p, "-s %s", "-d %s", "-p %s --dport %d") + " -j ACCEPT"
 }
 
-func nftRule(filter packetfilter.Filter, p packetfilter.Packet) string {
-	return "insert rule " + filter.Table + " " + filter.Chain + " " + ruleParts(p, "ip saddr %s", "ip daddr %s", "%s dport %d") + " accept"
+// nftRules returns the rules that admit packets. Visitors, whose destination the node has translated, are
+// accepted only after the chain's own rules.
+func nftRules(filter packetfilter.Filter, packets []packetfilter.Packet) []string {
+	chain := filter.Table + " " + filter.Chain
+	var first, rules []string
+	for _, p := range packets {
+		conditions := ruleParts(p, "ip saddr %s", "ip daddr %s", "%s dport %d")
+		if !p.Forwarded || p.From != packetfilter.Anywhere {
+			rules = append(rules, fmt.Sprintf("insert rule %s %s accept", chain, conditions))
+			continue
+		}
+
+		rules = append(rules, fmt.Sprintf("insert rule %s %s ct status and dnat == 0 accept", chain, conditions))
+		if position, ok := filter.DefaultPosition(); ok { // the other rules would shift it
+			first = append(first, fmt.Sprintf("insert rule %s index %d %s accept", chain, position, conditions))
+		} else {
+			first = append(first, fmt.Sprintf("add rule %s %s accept", chain, conditions))
+		}
+	}
+	return append(first, rules...)
 }

@@ -70,7 +70,7 @@ func TestPlanOpensFirewalls(t *testing.T) {
 		{"ufw", func(w *world) { enableUFW(w.a, "-p tcp --dport 80") }, []string{
 			"run: ufw allow 7373/tcp; run: ufw allow 443/tcp; run: ufw allow to 169.254.53.80 port 7443,7480 proto tcp",
 			"ufw prepend allow from 10.0.0.2 to any port 7373 comment 'skein node'", "allow from 10.0.0.3 to any port 4789 proto udp",
-			"ufw route allow from 10.64.0.0/12", "to 169.254.53.53 port 53", "from 10.64.0.0/12 to any port 7373 proto tcp",
+			"!ufw route", "to 169.254.53.81 port 7481 proto tcp; run: ufw allow from 10.64.0.0/12 to 169.254.53.53 port 53", "from 10.64.0.0/12 to any port 7373 proto tcp",
 			"!/udp", "!from 10.0.0.1", "!enable",
 		}},
 		{"the private network is allowed", func(w *world) { enableUFW(w.a, "-s 10.0.0.0/24") }, []string{"ufw allow 7373/tcp", "!skein node"}},
@@ -102,18 +102,15 @@ func TestPlanOpensFirewalls(t *testing.T) {
 		{"the user manages the firewall", func(w *world) {
 			enableUFW(w.a)
 			w.SkipFirewall = true
-		}, []string{"!ufw", "root@a: its firewall blocks TCP port 7373"}},
+		}, []string{"!ufw", "!SKEIN_MANAGE_FIREWALL", "root@a: its firewall blocks TCP port 7373"}},
 		{"firewalld", func(w *world) { setFirewall(w.a, firewalldTable+"\nsavedpolicy=skein\nzone=dmz") }, []string{
 			"--zone='dmz' --add-port=7373/tcp", "--set-target=ACCEPT", "--new-policy=skein-nodes", "!--new-policy=skein;", "!/udp",
 			"source address=10.0.0.3 port port=4789 protocol=udp accept'; run: firewall-cmd --reload",
 		}},
-		{"Docker with other ranges", func(w *world) {
-			setFirewall(w.a, "docker=-N DOCKER-USER", ":FORWARD DROP", ":DOCKER-USER -", "-A FORWARD -j DOCKER-USER")
-			w.Ranges.Pods = netip.MustParsePrefix("172.24.0.0/14")
-		}, []string{"iptables -I DOCKER-USER -s 172.24.0.0/14 -j ACCEPT", dockerUnitName}},
-		{"Docker with rules that a reboot would lose", func(w *world) {
-			setFirewall(w.a, "docker=-A DOCKER-USER -s 10.64.0.0/12 -j ACCEPT\ndocker=-A DOCKER-USER -d 10.64.0.0/12 -j ACCEPT")
-		}, []string{"!iptables -I", "install " + dockerUnitName}},
+		{"encryption", func(w *world) {
+			w.Encrypt = new(true)
+			enableUFW(w.a)
+		}, []string{"ufw allow from 10.64.0.0/12 to any port 4789;", "from 10.0.0.2 to any port 51820 proto udp"}},
 		{"plain rules do not prevent an upgrade", func(w *world) {
 			w.enroll(w.hosts...)
 			setFirewall(w.a, "", onlySSH...)
@@ -163,6 +160,19 @@ func TestPlanRefusesFirewalls(t *testing.T) {
 			setFirewall(w.a, table+"\nnftfile=/etc/nftables.conf\nnfttable=inet filter")
 			setFirewall(w.b, table+"\nnftfile=/etc/other.conf\nnfttable=inet other")
 		}, []string{"&& echo 'insert rule inet filter through ip saddr 10.64.0.0/12 accept' >>/etc/nftables.conf", "!other.conf"}},
+		{"visitors pass the owner's nftables rules", func(w *world) {
+			table := strings.ReplaceAll(strings.TrimPrefix(firewalldTable, "manager=firewalld"), "firewalld", "filter")
+			setFirewall(w.a, table)
+			setFirewall(w.b, strings.TrimSuffix(table, "]}")+`, {"rule": {"chain": "through", "expr": [{"limit": {}}, {"drop": null}]}}, {"rule": {"chain": "through", "expr": [{"reject": null}]}}]}`)
+		}, []string{
+			"nft add rule inet filter through ip daddr 10.64.0.0/12 accept",
+			"nft insert rule inet filter through index 1 ip daddr 10.64.0.0/12 accept; nft insert rule inet filter through ip saddr 10.64.0.0/12 accept; " +
+				"nft insert rule inet filter through ip daddr 10.64.0.0/12 ct status and dnat == 0 accept",
+		}},
+		{"an old package cannot pass Docker's rules", func(w *world) {
+			setFirewall(w.a, "docker=true")
+			w.a.report.Firewall = nil
+		}, []string{"cannot maintain the rules for forwarded packets"}},
 		{"unsaved firewalld rules", func(w *world) { setFirewall(w.a, firewalldTable+"\nunsaved=true") }, []string{"could block SSH"}},
 		{"unreadable rules", func(w *world) { setFirewall(w.a, "manager=firewalld") }, []string{"cannot read the rules"}},
 		{"an unlisted node would block the new one", func(w *world) {

@@ -239,6 +239,7 @@ type node struct {
 	advertise            netip.AddrPort
 	apiAddress           string
 	ready, leader, voter bool
+	localAPI             bool         // its running agent has closed the API to other machines
 	login                string       // see annotationLogin
 	sources              []netip.Addr // see annotationSources
 }
@@ -254,6 +255,7 @@ type nodeList struct {
 		Status struct {
 			NodeInfo   struct{ KubeletVersion string }
 			Conditions []struct{ Type, Status string }
+			Addresses  []struct{ Type string }
 		}
 	}
 }
@@ -270,6 +272,9 @@ func (l nodeList) nodes() []node {
 		n.advertise, _ = netip.ParseAddrPort(m.Annotations["skein.dev/advertise"]) // zero if it is unknown
 		for _, c := range item.Status.Conditions {
 			n.ready = n.ready || c.Type == "Ready" && c.Status == "True"
+		}
+		for _, a := range item.Status.Addresses {
+			n.localAPI = n.localAPI || a.Type == "skein.dev/API"
 		}
 		nodes = append(nodes, n)
 	}

@@ -58,13 +58,6 @@ func (r *runner) installPackage(ctx context.Context, st *step) error {
 
 // openFirewall runs a step's firewall commands, and checks their effect.
 func (r *runner) openFirewall(ctx context.Context, p *plan, st *step) error {
-	if len(st.dockerCommands) > 0 {
-		r.status(st.host, "adding firewall rules for Docker")
-		script := `printf %s "$unit" >"/etc/systemd/system/$name"; systemctl enable --quiet "$name"` + "\n" + strings.Join(st.dockerCommands, "\n")
-		if _, err := st.query(ctx, script, map[string]string{"name": dockerUnitName, "unit": dockerUnit(p.ranges.Pods)}); err != nil {
-			return fmt.Errorf("add firewall rules: %w", err)
-		}
-	}
 	if len(st.commands) == 0 {
 		return nil
 	}
@@ -247,6 +240,11 @@ func (r *runner) prepare(ctx context.Context, p *plan, st *step) error {
 	}
 	if err := r.openFirewall(ctx, p, st); err != nil {
 		return err
+	}
+	if len(st.removals) > 0 { // left by an earlier installation
+		if err := r.changeFirewall(ctx, st.host, st.removals); err != nil {
+			return err
+		}
 	}
 	if err := st.recordMirrorChoice(ctx, p.mirrorChoiceFor(st)); err != nil {
 		return err

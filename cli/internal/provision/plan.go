@@ -25,8 +25,9 @@ type Choices struct {
 	Encrypt  *bool
 	Settings map[string]string // for new nodes
 
-	SkipFirewall bool
-	NoMirror     bool // do not mirror volumes by default
+	SkipFirewall  bool
+	ApplyFirewall bool // delete the rules that let visitors bypass the owner's
+	NoMirror      bool // do not mirror volumes by default
 }
 
 // A survey is the input of newPlan.
@@ -80,9 +81,11 @@ type step struct {
 	changes  map[string]string
 	replaces bool // the cluster has a node that this host was before it lost its data
 
-	opens          []flow   // that the host's firewall manager does not admit yet
-	commands       []string // for that manager
-	dockerCommands []string
+	opens    []flow   // that the host's firewall manager does not admit yet
+	commands []string // for that manager
+	removals []string // see bypassRemovals
+	localAPI bool     // afterwards, only the host and its Pods reach the API
+	opensAPI bool     // that was the case before
 }
 
 // newPlan returns a plan, or every problem that the survey shows. It accepts hosts that were not
@@ -104,7 +107,7 @@ func newPlan(s *survey) (*plan, []error) {
 
 	p := &plan{ranges: s.targetRanges(), release: s.release, skipFirewall: s.SkipFirewall}
 	for _, h := range inspected {
-		st := &step{host: h, name: h.nodeName(), action: join}
+		st := &step{host: h, name: h.nodeName(), action: join, changes: map[string]string{}}
 		if h.member() != nil {
 			st.action = keep
 		}
@@ -128,6 +131,12 @@ func newPlan(s *survey) (*plan, []error) {
 	errs = append(errs, p.checkVoter(s)...)
 
 	p.peers = p.findPeers(s.nodes)
+	for _, st := range p.steps { // a new node's rules depend on the result for the members
+		if st.action != keep {
+			st.changes = p.settingsFor(s, st)
+		}
+		p.planAPI(s, st)
+	}
 	for _, st := range p.steps {
 		errs = append(errs, p.complete(s, st)...)
 	}
@@ -320,12 +329,9 @@ func (p *plan) tunnelPort() uint16 {
 	return vxlanPort
 }
 
-// complete decides a step's firewall rules and settings.
+// complete decides a step's firewall rules, and checks a new node.
 func (p *plan) complete(s *survey, st *step) []error {
-	errs := p.planFirewall(s, st, p.flows(st))
-	if !s.SkipFirewall {
-		st.dockerCommands = st.firewall.dockerCommands(p.ranges.Pods)
-	}
+	errs := slices.Concat(p.planFirewall(s, st, p.flows(st)), p.planForwarding(s, st))
 	if st.action == keep {
 		return errs
 	}
@@ -342,7 +348,6 @@ func (p *plan) complete(s *survey, st *step) []error {
 		}
 		st.replaces = true
 	}
-	st.changes = p.settingsFor(s, st)
 	return errs
 }
 

@@ -43,7 +43,8 @@ func newWorld() *world {
 			facts: facts{id: name, os: "Linux", machine: "x86_64", hostname: name, dpkg: true, systemd: true},
 			report: &hostinfo.Report{
 				Listen: netip.MustParseAddrPort("0.0.0.0:7373"), Addresses: []netip.Addr{public(i), private(i)}, DataDir: "/var/lib/skein", FreeBytes: 10 << 30,
-				Ranges: hostinfo.Ranges{Pods: netip.MustParsePrefix("10.64.0.0/12"), Services: netip.MustParsePrefix("10.96.0.0/16")},
+				Firewall: &hostinfo.Firewall{},
+				Ranges:   hostinfo.Ranges{Pods: netip.MustParsePrefix("10.64.0.0/12"), Services: netip.MustParsePrefix("10.96.0.0/16")},
 			},
 		})
 	}
@@ -150,7 +151,7 @@ func TestPlanChoosesNetwork(t *testing.T) {
 	runPlanTests(t, true, []planTest{
 		{"private", func(*world) {}, []string{
 			"private; Pod traffic is not encrypted", "!SKEIN_INIT", "!three nodes",
-			"node c at 10.0.0.3; install amd64.deb; set SKEIN_ADVERTISE=10.0.0.3:7373; set SKEIN_JOIN=10.0.0.1:7373,10.0.0.2:7373; join the cluster",
+			"node c at 10.0.0.3; install amd64.deb; set SKEIN_ADVERTISE=10.0.0.3:7373; set SKEIN_JOIN=10.0.0.1:7373,10.0.0.2:7373; set SKEIN_MANAGE_FIREWALL=true; join the cluster",
 		}},
 		{"one host is outside the private network", func(w *world) {
 			w.drop = func(from, to *host, a netip.AddrPort, _ bool) bool {
@@ -223,7 +224,7 @@ func TestPlanChangesHosts(t *testing.T) {
 
 func TestPlanNeverCreatesSecondCluster(t *testing.T) {
 	runPlanTests(t, true, []planTest{
-		{"another order", func(w *world) { slices.Reverse(w.hosts) }, []string{"10.0.0.3:7373,10.0.0.2:7373; create the cluster"}},
+		{"another order", func(w *world) { slices.Reverse(w.hosts) }, []string{"10.0.0.3:7373,10.0.0.2:7373; set SKEIN_MANAGE_FIREWALL=true; create the cluster"}},
 		{"the last host is the member", func(w *world) { w.enroll(w.c) }, []string{"add to the existing cluster of root@c", "!create"}},
 		{"the first host lost its disk", func(w *world) {
 			w.enroll(w.hosts...)

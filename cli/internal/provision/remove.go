@@ -347,7 +347,7 @@ func (m *removal) clean(ctx context.Context) error {
 		return err
 	}
 	changes := map[string]string{}
-	for _, key := range clusterSettings {
+	for _, key := range append(slices.Clone(clusterSettings), settingLocalAPI) {
 		changes[key] = ""
 	}
 	return h.changeSettings(ctx, changes)

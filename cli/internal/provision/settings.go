@@ -13,16 +13,18 @@ const settingsFile = "/etc/default/skein"
 
 // The settings that this package reads or writes.
 const (
-	settingName      = "SKEIN_NAME"
-	settingAdvertise = "SKEIN_ADVERTISE"
-	settingJoin      = "SKEIN_JOIN"
-	settingInit      = "SKEIN_INIT"
-	settingEncrypt   = "SKEIN_ENCRYPT_PODS"
-	settingPods      = "SKEIN_POD_CIDR"
-	settingServices  = "SKEIN_SERVICE_CIDR"
-	settingAddresses = "SKEIN_ADDRESSES"
-	settingToken     = "SKEIN_TOKEN"
-	settingTokenFile = "SKEIN_TOKEN_FILE"
+	settingName           = "SKEIN_NAME"
+	settingAdvertise      = "SKEIN_ADVERTISE"
+	settingJoin           = "SKEIN_JOIN"
+	settingInit           = "SKEIN_INIT"
+	settingEncrypt        = "SKEIN_ENCRYPT_PODS"
+	settingPods           = "SKEIN_POD_CIDR"
+	settingServices       = "SKEIN_SERVICE_CIDR"
+	settingAddresses      = "SKEIN_ADDRESSES"
+	settingManageFirewall = "SKEIN_MANAGE_FIREWALL"
+	settingLocalAPI       = "SKEIN_LOCAL_API"
+	settingToken          = "SKEIN_TOKEN"
+	settingTokenFile      = "SKEIN_TOKEN_FILE"
 )
 
 // clusterSettings tie a host to one cluster.

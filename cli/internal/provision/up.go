@@ -143,6 +143,9 @@ func (r *runner) execute(ctx context.Context, p *plan, nodes []node, kube *kubec
 	if err := r.upgradeMembers(ctx, p, nodes); err != nil {
 		return err
 	}
+	if err := r.reconfigureMembers(ctx, p); err != nil {
+		return err
+	}
 	if err := r.addNodes(ctx, p); err != nil {
 		return err
 	}
