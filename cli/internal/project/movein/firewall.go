@@ -3,52 +3,72 @@ package movein
 import (
 	"context"
 	"errors"
-	"fmt"
-	"os/exec"
+	"net/netip"
 	"slices"
-	"strings"
 
+	"github.com/skein-dev/skein/cli/internal/project/live"
 	"github.com/skein-dev/skein/cli/internal/project/movein/plan"
+	"github.com/skein-dev/skein/internal/packetfilter"
+	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
-// iptablesPrograms are tried in order. The PATH of a cron job lacks /usr/sbin.
-var iptablesPrograms = []string{"iptables", "/usr/sbin/iptables"}
-
-// readFirewall checks whether the user's rules may limit who reaches Docker's published ports.
-func readFirewall(ctx context.Context, programs []string) plan.Firewall {
-	for _, program := range programs {
-		path, err := exec.LookPath(program)
-		if err != nil {
-			continue
-		}
-
-		// Listing one chain would also fail if it does not exist.
-		rules, err := exec.CommandContext(ctx, path, "--wait", "5", "--list-rules").Output()
-		if exit, ok := errors.AsType[*exec.ExitError](err); ok && len(exit.Stderr) > 0 {
-			message, _, _ := strings.Cut(string(exit.Stderr), "\n")
-			return plan.Firewall{Unreadable: message}
-		}
-		if err != nil {
-			return plan.Firewall{Unreadable: fmt.Sprintf("%s: %v", program, err)}
-		}
-		return plan.Firewall{Restricts: hasRestriction(string(rules))}
+// readFirewall reads the rules of this host. A failure to do so is part of the result.
+func (h *host) readFirewall(ctx context.Context) (plan.Firewall, error) {
+	pods, err := h.podRange(ctx)
+	if err != nil {
+		return plan.Firewall{}, err
 	}
-	return plan.Firewall{Unreadable: "iptables is not installed"}
+
+	f, err := readRules(ctx, pods)
+	switch {
+	case !pods.IsValid() && plan.RestrictsDocker(f.IPTables):
+		return plan.Firewall{Unreadable: "the agent is too old to apply the rules in DOCKER-USER"}, nil
+	case !pods.IsValid():
+		return plan.Firewall{}, nil
+	case err != nil:
+		return plan.Firewall{Unreadable: err.Error()}, nil //nolint:nilerr // the plan reports it
+	}
+	return f, nil
 }
 
-// hasRestriction reports whether DOCKER-USER has a rule that drops packets, or passes them to another chain.
-func hasRestriction(rules string) bool {
-	for rule := range strings.Lines(rules) {
-		if !strings.HasPrefix(rule, "-A DOCKER-USER ") {
-			continue
-		}
+func readRules(ctx context.Context, pods netip.Prefix) (f plan.Firewall, err error) {
+	f.Pods = pods
+	f.IPTables, err = packetfilter.ReadIPTables(ctx, "iptables")
+	if err != nil {
+		return f, err
+	}
+	f.NFTables, err = packetfilter.ReadNFTables(ctx)
+	if err != nil {
+		return f, err
+	}
 
-		words := strings.Fields(rule)
-		i := slices.IndexFunc(words, func(word string) bool { return word == "-j" || word == "-g" })
-		hasTarget := i >= 0 && i+1 < len(words)
-		if hasTarget && !slices.Contains([]string{"ACCEPT", "RETURN", "LOG"}, words[i+1]) {
-			return true
+	// Docker's snap has programs of its own.
+	hasIPTablesRules := packetfilter.HasLegacyFilter("iptables") || slices.ContainsFunc(f.NFTables, func(filter packetfilter.Filter) bool { return filter.Has(packetfilter.DockerUser) })
+	if len(f.IPTables) == 0 && (hasIPTablesRules || packetfilter.Find("nft") == "") {
+		return f, errors.New("iptables is not installed")
+	}
+
+	f.IP6Tables, _ = packetfilter.ReadIPTables(ctx, "ip6tables") // it fails on a host without IPv6
+	f.Entrances, err = packetfilter.Entrances()
+	return f, err
+}
+
+// podRange returns the cluster's Pod range. It is invalid if the node runs version 0.7.0.
+func (h *host) podRange(ctx context.Context) (netip.Prefix, error) {
+	type node struct {
+		Metadata live.Meta
+		Status   struct {
+			Addresses []struct{ Type, Address string }
 		}
 	}
-	return false
+	nodes, err := live.ListObjects[node](ctx, h.cluster, &skeinv1.GetRequest{Kind: "nodes"})
+
+	for _, n := range nodes {
+		for _, a := range n.Status.Addresses {
+			if n.Metadata.Name == h.Node && a.Type == "skein.dev/PodRange" {
+				return netip.ParsePrefix(a.Address)
+			}
+		}
+	}
+	return netip.Prefix{}, err
 }

@@ -233,7 +233,10 @@ func (h *host) readStorage(ctx context.Context, in *plan.Input, c *plan.Candidat
 func (h *host) readCluster(ctx context.Context, in *plan.Input) (err error) {
 	in.Disk = handover.VolumeDisk()
 	in.HasIPv6 = hasIPv6()
-	in.Firewall = readFirewall(ctx, iptablesPrograms)
+	in.Firewall, err = h.readFirewall(ctx)
+	if err != nil {
+		return err
+	}
 	in.Proxies, err = proxies.Namespaces(ctx, h.cluster)
 	if err != nil {
 		return err

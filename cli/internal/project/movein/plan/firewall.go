@@ -1,14 +1,327 @@
 package plan
 
-// A Firewall describes the chain DOCKER-USER.
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"net/netip"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/skein-dev/skein/internal/composenet"
+	"github.com/skein-dev/skein/internal/dockerengine"
+	"github.com/skein-dev/skein/internal/packetfilter"
+)
+
+// A Firewall holds the rules of the host, which include those of Docker and of skein.
 type Firewall struct {
-	Restricts  bool   // it has rules that may drop packets
-	Unreadable string // why its rules are unknown
+	Unreadable string // why the rules are unknown
+
+	IPTables, IP6Tables []packetfilter.Dump
+	NFTables            []packetfilter.Filter
+	Entrances           []packetfilter.Entrance
+	Pods                netip.Prefix // the cluster's range
 }
 
-// checkFirewall refuses a project whose published ports the firewall may restrict.
+// RestrictsDocker reports whether the chain DOCKER-USER can drop packets.
+func RestrictsDocker(dumps []packetfilter.Dump) bool {
+	return slices.ContainsFunc(dumps, func(d packetfilter.Dump) bool {
+		return slices.ContainsFunc(d.Filters(), func(f packetfilter.Filter) bool { return f.CanDrop(packetfilter.DockerUser) })
+	})
+}
+
+// filters returns the filters as they are while all containers run. Docker's own rules then accept the
+// visitors of each published port.
+func (f *Firewall) filters() []packetfilter.Filter {
+	filters := slices.DeleteFunc(slices.Clone(f.NFTables), isDockers)
+	for _, d := range f.IPTables {
+		for _, filter := range d.Filters() {
+			filters = append(filters, filter.Accepting("DOCKER"))
+		}
+	}
+	return filters
+}
+
+func isDockers(f packetfilter.Filter) bool { return f.Table == packetfilter.DockerTable }
+
+// translates reports whether Docker forwards the ports of an endpoint with firewall rules. With
+// "iptables": false, it relays them from sockets of the host instead.
+func (f *Firewall) translates(at endpoint) bool {
+	return slices.ContainsFunc(f.NFTables, isDockers) || slices.ContainsFunc(f.IPTables, func(d packetfilter.Dump) bool {
+		if at.isAssigned { // the rules for a bridge remain until a reboot if the setting is changed
+			return d.TranslatesTo(at.address.Addr())
+		}
+		return slices.Contains(d.DockerBridges(), at.bridge)
+	})
+}
+
+// An endpoint is a container's place on the network through which Docker publishes its ports.
+type endpoint struct {
+	bridge     string
+	address    netip.Prefix // the subnet, if the container is stopped and has no fixed address
+	isAssigned bool         // the container has the address now
+	hasIPv6    bool
+}
+
+// endpointOf returns false for a container that is on no bridge that leads outside.
+func endpointOf(in *Input, c dockerengine.Container) (endpoint, bool) {
+	attached := c.NetworkSettings.Networks
+	names := slices.Sorted(maps.Keys(attached))
+	slices.SortStableFunc(names, func(a, b string) int { return cmp.Compare(attached[b].GwPriority, attached[a].GwPriority) })
+
+	for _, name := range names {
+		n := in.Networks[name]
+		if n.Driver != "bridge" || n.Internal {
+			continue
+		}
+
+		settings := attached[name]
+		at := endpoint{bridge: bridgeOf(n), address: subnetOf(n), isAssigned: settings.IPAddress.IsValid(), hasIPv6: n.EnableIPv6}
+		addr := settings.IPAddress
+		if settings.IPAMConfig != nil {
+			addr = cmp.Or(addr, settings.IPAMConfig.IPv4Address)
+		}
+		if addr.IsValid() {
+			at.address = netip.PrefixFrom(addr, addr.BitLen())
+		}
+		return at, true
+	}
+	return endpoint{}, false
+}
+
+func bridgeOf(n dockerengine.Network) string {
+	const idLength = 12
+	return cmp.Or(n.Options["com.docker.network.bridge.name"], "br-"+n.ID[:min(len(n.ID), idLength)])
+}
+
+func subnetOf(n dockerengine.Network) netip.Prefix {
+	for _, config := range n.IPAM.Config {
+		if config.Subnet.Addr().Is4() {
+			return config.Subnet
+		}
+	}
+	return netip.Prefix{}
+}
+
+// A binding is a port that Docker publishes to other machines.
+type binding struct {
+	address           netip.Addr // invalid for all addresses
+	protocol          string
+	published, target uint16
+}
+
+func (b binding) String() string {
+	return strings.TrimSuffix(fmt.Sprintf("%d/%s", b.published, b.protocol), "/tcp")
+}
+
+// bindingsOf returns the bindings of IPv4 and of IPv6, sorted by port.
+func bindingsOf(c dockerengine.Container) (bindings []binding) {
+	ports := c.NetworkSettings.Ports
+	if len(ports) == 0 { // it is stopped
+		ports = c.HostConfig.PortBindings
+	}
+
+	for port, list := range ports {
+		for _, b := range list {
+			number, err := strconv.ParseUint(b.HostPort, 10, 16)
+			if err == nil && !b.HostIP.IsLoopback() {
+				bindings = append(bindings, binding{address: b.HostIP, protocol: string(port.Proto()), published: uint16(number), target: port.Num()})
+			}
+		}
+	}
+	slices.SortFunc(bindings, func(a, b binding) int {
+		return cmp.Or(cmp.Compare(a.published, b.published), cmp.Compare(a.protocol, b.protocol), a.address.Compare(b.address))
+	})
+	return bindings
+}
+
+// answersAt reports whether the binding covers the IPv4 address of an entrance.
+func (b binding) answersAt(e packetfilter.Entrance) bool {
+	return !b.address.IsValid() || b.address == netip.IPv4Unspecified() || b.address == e.Address
+}
+
+// A tracer compares what the firewall does with a project's traffic in Docker and in skein.
+type tracer struct {
+	*Firewall
+	project *Project
+	filters []packetfilter.Filter
+	sources []netip.Prefix // of other machines
+}
+
+// checkFirewall refuses a project that the firewall would treat differently in skein. It sets Restricted
+// and Relayed.
 func (p *Project) checkFirewall(in *Input) {
-	if in.Firewall.Restricts && len(p.Ports) > 0 {
-		p.refuse("", "the firewall chain DOCKER-USER has rules that may restrict its ports")
+	t := tracer{Firewall: &in.Firewall, project: p, filters: in.Firewall.filters()}
+	isInternal := func(prefix netip.Prefix) bool { return isInternal(in, prefix) }
+	t.sources = slices.DeleteFunc(packetfilter.Sources(t.filters), isInternal)
+	destinations := slices.DeleteFunc(packetfilter.Destinations(t.filters), isInternal)
+
+	for _, c := range p.Containers {
+		if dockerengine.IsOneOff(c) {
+			continue
+		}
+		bindings := bindingsOf(c)
+		usesHost := slices.ContainsFunc(c.HostConfig.ExtraHosts, func(entry string) bool { return strings.HasSuffix(entry, "host-gateway") })
+		if t.Unreadable != "" && (len(bindings) > 0 || usesHost) {
+			p.refuse("install skein's current version and iptables, and check that \"sudo iptables-save\" works",
+				"cannot check that the firewall protects its ports in skein too: %s", t.Unreadable)
+		}
+
+		at, ok := endpointOf(in, c)
+		if !ok || len(t.Entrances) == 0 {
+			continue
+		}
+		service := dockerengine.Service(c)
+		for _, b := range bindings {
+			t.checkPort(service, at, b)
+		}
+		if usesHost {
+			t.checkHostAccess(service, at, hostGateway(in))
+		}
+		t.noteBlockedDestinations(at, destinations)
+	}
+}
+
+// isInternal reports whether a prefix lies within the addresses of containers, of Pods or of the loopback interface.
+func isInternal(in *Input, prefix netip.Prefix) bool {
+	ranges := []netip.Prefix{in.Firewall.Pods, netip.MustParsePrefix("127.0.0.0/8"), netip.MustParsePrefix("169.254.53.0/24")}
+	for _, n := range in.Networks {
+		if n.Driver == "bridge" {
+			ranges = append(ranges, subnetOf(n))
+		}
+	}
+	return slices.ContainsFunc(ranges, func(r netip.Prefix) bool { return r.Bits() <= prefix.Bits() && r.Contains(prefix.Addr()) })
+}
+
+func hostGateway(in *Input) netip.Prefix {
+	for _, config := range in.Networks["bridge"].IPAM.Config {
+		if config.Gateway.Is4() {
+			return netip.PrefixFrom(config.Gateway, config.Gateway.BitLen())
+		}
+	}
+	return netip.MustParsePrefix("172.17.0.1/32")
+}
+
+func (t *tracer) path(p packetfilter.Packet) packetfilter.Path {
+	return packetfilter.Path{Filters: t.filters, Packet: p}
+}
+
+// A visit is the result for the clients at a source that arrive at an entrance.
+type visit struct {
+	link          string
+	from          netip.Prefix
+	docker, skein packetfilter.Decision
+}
+
+func (v visit) differs() bool { return v.docker.Passes != v.skein.Passes }
+
+func (t *tracer) checkPort(service string, at endpoint, b binding) {
+	p := t.project
+	uplink := t.Entrances[0]
+	if !t.translates(at) { // the same rules for incoming connections apply before and after the move
+		p.Relayed = true
+		direct := packetfilter.Packet{In: uplink.Link, From: packetfilter.Anywhere, To: netip.PrefixFrom(uplink.Address, 32), Protocol: b.protocol, Port: b.published}
+		if b.answersAt(uplink) && !t.path(direct).Decide().Passes {
+			p.restrict(b)
+		}
+		return
+	}
+
+	coversIPv6 := !b.address.Is4()
+	if coversIPv6 && at.hasIPv6 && RestrictsDocker(t.IP6Tables) {
+		p.refuse(fmt.Sprintf(`publish the port only over IPv4, as "0.0.0.0:%d:%d/%s"`, b.published, b.target, b.protocol),
+			"ip6tables has rules in DOCKER-USER, which would not protect port %s of %s: skein relays IPv6 connections, so they pass INPUT", b, service)
+	}
+
+	var visits []visit
+	undecidable := ""
+	for _, e := range t.Entrances {
+		if !b.answersAt(e) {
+			continue
+		}
+		for _, from := range t.sources {
+			docker := t.path(e.Visit(from, b.protocol, b.published, at.bridge, at.address, b.target))
+			skein := t.path(e.Visit(from, b.protocol, b.published, packetfilter.PodLink, t.Pods, b.target))
+			visits = append(visits, visit{link: e.Link, from: from, docker: docker.Decide(), skein: skein.Decide()})
+			if undecidable == "" {
+				undecidable = packetfilter.Divergence(docker, skein)
+			}
+		}
+	}
+
+	switch i := slices.IndexFunc(visits, visit.differs); {
+	case i >= 0:
+		t.refuseDifference(service, b, visits, visits[i])
+	case undecidable != "" && t.isBypassed():
+		p.refuse(applyFirewall, "skein's rules from an earlier version let the visitors of port %s of %s bypass this rule: %s", b, service, undecidable)
+	case undecidable != "":
+		p.refuse("make the rule match the client and the published port (in iptables, with -m conntrack --ctorigdstport), not the container",
+			"cannot tell whether this firewall rule has the same effect on port %s of %s in skein: %s", b, service, undecidable)
+	case b.answersAt(uplink) && !visits[0].docker.Passes:
+		p.restrict(b)
+	}
+}
+
+func (p *Project) restrict(b binding) {
+	port := composenet.Port{Number: b.published, Protocol: strings.ToUpper(b.protocol)}
+	if !slices.Contains(p.Restricted, port) {
+		p.Restricted = append(p.Restricted, port)
+		p.note("the firewall restricts port %s, so it opens on no other node", b)
+	}
+}
+
+// noteBlockedDestinations names the rules that limit where containers can connect. They do not apply to Pods.
+func (t *tracer) noteBlockedDestinations(at endpoint, destinations []netip.Prefix) {
+	var blocked []string
+	for _, to := range destinations {
+		packet := packetfilter.Packet{Forwarded: true, In: at.bridge, Out: t.Entrances[0].Link, From: at.address, To: to, Protocol: "tcp"}
+		inDocker := t.path(packet).Decide().Passes
+		packet.In = packetfilter.PodLink
+		packet.From = t.Pods
+		if inDocker || !t.path(packet).Decide().Passes {
+			continue
+		}
+
+		blocked = append(blocked, addressName(to))
+		if to == packetfilter.Anywhere {
+			break
+		}
+	}
+	if len(blocked) > 0 {
+		t.project.note("the firewall blocks its connections to %s, but not those of Pods; a NetworkPolicy can block them", abbreviate(blocked))
+	}
+}
+
+// checkHostAccess refuses a service that would lose access to ports of the host. The firewall sees the
+// address of its Pod, not the one that it has in Docker's subnet.
+func (t *tracer) checkHostAccess(service string, at endpoint, gateway netip.Prefix) {
+	var commands, names []string
+	var blocker packetfilter.Filter
+	for _, protocol := range []string{"tcp", "udp"} {
+		for _, ports := range append([]string{""}, packetfilter.Ports(t.filters)...) {
+			first, _, _ := strings.Cut(ports, "-")
+			number, _ := strconv.ParseUint(first, 10, 16) // 0 stands for all other ports
+			packet := packetfilter.Packet{In: at.bridge, From: at.address, To: gateway, Protocol: protocol, Port: uint16(number)}
+			inDocker := t.path(packet).Decide()
+			packet.In = packetfilter.PodLink
+			packet.From = t.Pods
+			inSkein := t.path(packet).Decide()
+			if !inDocker.Passes || inSkein.Passes {
+				continue
+			}
+
+			blocker = inSkein.Filter
+			names = append(names, cmp.Or(ports, "any port")+"/"+protocol)
+			commands = append(commands, hostRule(blocker, packet, ports))
+			if ports == "" {
+				break
+			}
+		}
+	}
+
+	if len(commands) > 0 {
+		t.project.refuse(commandHint(commands, !blocker.Has("ufw-user-input")),
+			"%s uses host-gateway, and the firewall admits Docker's subnet but not Pods to: %s", service, strings.Join(names, ", "))
 	}
 }
