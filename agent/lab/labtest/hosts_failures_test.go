@@ -198,7 +198,7 @@ func TestHostsResumeAfterFailures(t *testing.T) {
 			l.Errorf("the label from the user's settings is %q, want ssd", got)
 		}
 		l.ssh("h2", `grep -qx '# Mine.' /etc/default/skein; test "$(stat -c %a /etc/default/skein)" = 600; ! journalctl | grep -q open-sesame`)
-		l.ssh("h3", "iptables -F DOCKER-USER; systemctl start skein-docker; iptables -C DOCKER-USER -d 10.64.0.0/12 -j ACCEPT")
+		l.ssh("h3", "iptables -C FORWARD -j SKEIN-FORWARD")
 	})
 
 	l.step("the first host loses its disk", func() {

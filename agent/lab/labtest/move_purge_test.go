@@ -28,7 +28,7 @@ func TestMoveNothingAndPurge(t *testing.T) {
 func (s *dockerServer) purge() {
 	s.Helper()
 	const describeDocker = `docker inspect --format '{{.Name}} {{.State.StartedAt}}' $(docker ps --quiet)
-		{ iptables -S; iptables -t nat -S; } | grep -v 10.64.0.0/12
+		{ iptables -S; iptables -t nat -S; } | grep -v SKEIN-
 		sysctl net.ipv4.ip_forward`
 	before := s.sh(describeDocker)
 
@@ -37,7 +37,7 @@ func (s *dockerServer) purge() {
 	if after := s.sh(describeDocker); after != before {
 		s.Errorf("the purge has changed Docker from\n%s\nto\n%s", before, after)
 	}
-	if left := s.sh("{ nft list tables; iptables -S; ip -brief link; find /etc/systemd; } | grep -E 'skein|10.64.0.0' || true"); left != "" {
+	if left := s.sh("{ nft list tables; iptables -S; ip -brief link; find /etc/systemd; } | grep -iE 'skein|10.64.0.0' || true"); left != "" {
 		s.Errorf("the purge has left:\n%s", left)
 	}
 	s.run(0, "docker run --rm --init registry.test:5000/busybox timeout 10 wget -q -O - http://"+publicAddress("h1")+":8081", "Notes")

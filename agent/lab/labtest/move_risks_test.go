@@ -7,12 +7,6 @@ import "testing"
 func TestMoveNamesItsRisks(t *testing.T) {
 	s := startDockerServer(t, dockerServerOptions{projects: []string{"notes"}, disk: "3G", durableRedis: true})
 
-	const rule = "DOCKER-USER -p tcp -m conntrack --ctorigdstport 8400 -j DROP"
-	s.sh("iptables -I " + rule)
-	s.run(5, moveInCommand, "DOCKER-USER has rules", "without --yes")
-	s.expectInDocker("notes")
-	s.sh("iptables -D " + rule)
-
 	// Reading the holes would take longer than the test may.
 	const image = "/var/lib/docker/volumes/notes_uploads/_data/disk.img"
 	s.sh("truncate -s 1T " + image + "; echo end >>" + image)

@@ -144,9 +144,10 @@ func TestHostFirewallsAreReportedWithTheirCommands(t *testing.T) {
 	l.lab("firewall", "n1", "ufw,docker")
 	l.lab("firewall", "n2", "firewalld")
 	l.lab("firewall", "n3", "docker")
-	contains(l, "advice", l.awaitAdvice("n1", "(ufw) blocks their DNS queries"), "ufw route allow", "port 53")
+	contains(l, "advice", l.awaitAdvice("n1", "(ufw) blocks their DNS queries"), "SKEIN_MANAGE_FIREWALL=true", "port 53")
 	contains(l, "advice", l.awaitAdvice("n2", "(firewalld) blocks forwarded packets"), "--zone=trusted")
-	l.lab("exec", "n3", "--", "sh", "-c", l.awaitAdvice("n3", "(Docker) blocks forwarded packets"))
+	contains(l, "advice", l.awaitAdvice("n3", "(Docker) blocks forwarded packets"), "SKEIN_MANAGE_FIREWALL=true") // it needs systemd
+	l.lab("firewall", "n3", "none")
 	l.lab("exec", "n2", "--", "nft", "insert rule inet firewalld filter_INPUT_ZONES ip saddr 10.64.0.0/12 goto filter_IN_trusted; "+
 		"insert rule inet firewalld filter_FORWARD_ZONES ip saddr 10.64.0.0/12 goto filter_FWD_trusted")
 	contains(l, "advice", l.awaitAdvice("n2", "(firewalld) blocks clients"), "--add-egress-zone=trusted")

@@ -66,6 +66,7 @@ install_skein() {
 	cat >/etc/default/skein <<-END
 		SKEIN_INIT=true
 		SKEIN_DEMO_IMAGES=true
+		SKEIN_MANAGE_FIREWALL=true
 		SKEIN_ADVERTISE=${1:-10.99.0.1}
 	END
 	systemctl enable -q skein
@@ -290,7 +291,58 @@ first_boot() {
 	check "systemctl start" systemctl start skein
 	untouched start
 	router
+	firewall
 	after_boot reboot
+}
+
+# connect_visitor creates the network namespace of another machine, which has the address 192.0.2.2.
+connect_visitor() {
+	ip netns add visitor
+	ip link add public up type veth peer eth0 netns visitor
+	ip address add 192.0.2.1/24 dev public
+	ip -n visitor address add 192.0.2.2/24 dev eth0
+	ip -n visitor link set eth0 up
+}
+visits() { ip netns exec visitor timeout 10 busybox wget -q -O /dev/null "http://192.0.2.1:$1"; }
+is_kept_out() { ! visits "$1"; }
+
+# firewall publishes two ports. The owner's rules, which a unit loads at each boot, close one of them.
+firewall() {
+	cat >/etc/owner.rules <<-END
+		*filter
+		:FORWARD DROP
+		:DOCKER-USER -
+		-A FORWARD -j DOCKER-USER
+		-A DOCKER-USER -p tcp -m conntrack --ctorigdstport 8082 --ctdir ORIGINAL -j DROP
+		COMMIT
+	END
+	printf '%s\n' '[Unit]' Before=skein.service '[Service]' Type=oneshot 'ExecStart=iptables-restore /etc/owner.rules' \
+		'[Install]' WantedBy=multi-user.target >/etc/systemd/system/owner-rules.service
+	check "firewall: the owner's rules are loaded" systemctl enable -q --now owner-rules
+	local port
+	for port in 8081 8082; do
+		check "firewall: port $port is published" skein expose deployment/web --name "web-$port" --type LoadBalancer --port $port --target-port 8080
+	done
+
+	connect_visitor
+	firewall_applies firewall
+	check "firewall: a reload deletes skein's chains" systemctl restart owner-rules
+	firewall_applies "firewall reloaded"
+}
+
+firewall_applies() {
+	check "$1: a visitor reaches the open port" soon 60 visits 8081
+	check "$1: the owner's rule closes the other port" is_kept_out 8082
+}
+
+# remove_firewall checks the rules after a reboot, and deletes them and the published ports.
+remove_firewall() {
+	connect_visitor
+	firewall_applies "firewall after the reboot"
+	ip netns delete visitor
+	skein delete service web-8081 web-8082 >/dev/null
+	systemctl disable -q owner-rules
+	printf '*filter\n:FORWARD ACCEPT\nCOMMIT\n' | iptables-restore
 }
 
 # after_boot PHASE saves the current state and the next phase, then reboots the VM or cuts its
@@ -605,6 +657,7 @@ mirror/mirrors)
 */) first_boot ;;
 */reboot)
 	booted reboot
+	remove_firewall
 	after_boot power
 	;;
 */power)
