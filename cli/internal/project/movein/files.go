@@ -20,6 +20,7 @@ import (
 	"github.com/skein-dev/skein/cli/internal/project/adapt"
 	"github.com/skein-dev/skein/cli/internal/project/convert"
 	"github.com/skein-dev/skein/cli/internal/project/movein/plan"
+	"github.com/skein-dev/skein/cli/internal/project/network"
 	"github.com/skein-dev/skein/cli/internal/project/options"
 	"github.com/skein-dev/skein/cli/internal/project/preflight"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
@@ -103,7 +104,7 @@ type conversion struct {
 
 // newConversion returns a conversion without a manifest. It has a session of its own that prints nothing,
 // because projects are applied concurrently.
-func (h *host) newConversion(s *plan.Source, scale map[string]int, discovery compose.Discovery) *conversion {
+func (h *host) newConversion(s *plan.Source, scale map[string]int, discovery compose.Discovery, moved *compose.MovedNetwork) *conversion {
 	session := *h.opt.Session
 	for _, w := range []*io.Writer{&session.Stdout, &session.Stderr, &session.Redraw, &session.RawStdout, &session.RawStderr} {
 		*w = io.Discard
@@ -120,6 +121,7 @@ func (h *host) newConversion(s *plan.Source, scale map[string]int, discovery com
 	opt.Results.Wait.Timeout = h.opt.Results.Wait.Timeout
 	opt.Compose.InPlace = &compose.InPlace{Node: h.Node, Directory: s.Directory, Home: s.Home, Replace: true}
 	opt.Compose.Discovery = discovery
+	opt.Compose.Moved = moved
 	for service, replicas := range scale {
 		opt.Scale = append(opt.Scale, fmt.Sprintf("%s=%d", service, replicas))
 	}
@@ -165,6 +167,9 @@ func (c *conversion) dryRun(ctx context.Context) (warnings []string, _ error) {
 		return nil, err
 	}
 
+	if _, err := network.DryRun(ctx, c.cluster, m); err != nil {
+		return nil, err
+	}
 	checked, err := preflight.DryRun(ctx, c.opt, c.cluster, m, c.request(), nil)
 	if err != nil {
 		return nil, err

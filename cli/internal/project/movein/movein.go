@@ -12,12 +12,14 @@ import (
 	"path/filepath"
 	"strings"
 
+	"github.com/skein-dev/skein/cli/internal/client"
 	"github.com/skein-dev/skein/cli/internal/clierr"
 	"github.com/skein-dev/skein/cli/internal/handover"
 	"github.com/skein-dev/skein/cli/internal/project/movein/plan"
 	"github.com/skein-dev/skein/cli/internal/project/options"
 	"github.com/skein-dev/skein/cli/internal/project/placement"
 	"github.com/skein-dev/skein/cli/internal/textutil"
+	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
 // Command is the command that moves all projects.
@@ -80,11 +82,24 @@ func connect(ctx context.Context, opt *options.Options) (*host, error) {
 		return nil, err
 	}
 
-	if err := placement.CheckSupport(ctx, cluster); err != nil {
+	if err := checkSupport(ctx, cluster); err != nil {
 		docker.Engine.Close()
 		return nil, err
 	}
 	return &host{Host: docker, opt: opt, cluster: cluster}, nil
+}
+
+// checkSupport refuses a cluster that would lose the restrictions of Docker's networks.
+func checkSupport(ctx context.Context, cluster *client.Cluster) error {
+	version, err := cluster.Version(ctx, &skeinv1.VersionRequest{})
+	if err != nil {
+		return err
+	}
+	if !version.GetIsolatesProjects() {
+		return clierr.Failed(`upgrade all nodes; "skein get nodes -o wide" shows their versions`,
+			"a node runs an older version that cannot keep the networks of a project from Docker")
+	}
+	return placement.CheckSupport(ctx, cluster)
 }
 
 // selectingCommand returns the command with the flags that select the same projects.

@@ -17,6 +17,7 @@ import (
 	"github.com/skein-dev/skein/cli/internal/project"
 	"github.com/skein-dev/skein/cli/internal/project/images"
 	"github.com/skein-dev/skein/cli/internal/project/movein/plan"
+	"github.com/skein-dev/skein/cli/internal/project/network"
 	"github.com/skein-dev/skein/cli/internal/project/placement"
 	"github.com/skein-dev/skein/cli/internal/project/proxies"
 	"github.com/skein-dev/skein/cli/internal/resource"
@@ -85,12 +86,18 @@ func (s *clusterSteps) Prepare(ctx context.Context, p *plan.Project) error {
 		return err
 	}
 
-	c := s.newConversion(p.Source, p.Scale, compose.Discovery{Granted: p.GetsSocket(), Listed: s.plan.IsListed(p.Namespace)})
+	c := s.newConversion(p.Source, p.Scale, compose.Discovery{Granted: p.GetsSocket(), Listed: s.plan.IsListed(p.Namespace)}, p.Network)
 	prepared := &preparedProject{conversion: c, inspect: handover.Inspector(cluster, list, images.Inspector(c.opt, false))}
 	if err := checkUnedited(ctx, p, s.opt.Compose.Environ); err != nil {
 		return err
 	}
 	if err := c.convert(ctx, prepared.inspect); err != nil {
+		return err
+	}
+	if err := applyDockerNetworks(ctx, s.cluster, p.DockerNetworks, false); err != nil {
+		return err
+	}
+	if _, err := network.Store(ctx, c.opt, cluster, c.manifest); err != nil {
 		return err
 	}
 	if err := placement.Store(ctx, cluster, c.manifest); err != nil {
@@ -100,7 +107,7 @@ func (s *clusterSteps) Prepare(ctx context.Context, p *plan.Project) error {
 		return err
 	}
 
-	// The stored placement, variables and claims are now the base of the release.
+	// The stored network, placement, variables and claims are now the base of the release.
 	if err := c.convert(ctx, prepared.inspect); err != nil {
 		return err
 	}

@@ -3,7 +3,6 @@ package movein
 import (
 	"context"
 	"fmt"
-	"net"
 	"net/netip"
 	"path/filepath"
 	"slices"
@@ -56,7 +55,7 @@ func (h *host) survey(ctx context.Context) (*plan.Input, error) {
 	}
 
 	for _, s := range selected {
-		c, err := h.readCandidate(ctx, s)
+		c, err := h.readCandidate(ctx, in, s)
 		if err != nil {
 			return nil, err
 		}
@@ -107,9 +106,13 @@ func (h *host) noteSkipped(all, selected []*plan.Source) {
 }
 
 // readCandidate loads, converts and checks the files of a project. Their errors become its problems.
-func (h *host) readCandidate(ctx context.Context, s *plan.Source) (*plan.Candidate, error) {
-	c := &plan.Candidate{Source: s}
-	var err error
+func (h *host) readCandidate(ctx context.Context, in *plan.Input, s *plan.Source) (*plan.Candidate, error) {
+	stored, err := live.Network(ctx, h.cluster, s.Namespace)
+	if err != nil {
+		return nil, err
+	}
+
+	c := &plan.Candidate{Source: s, StoredNetwork: *stored, HostGateway: readHostGateway(s.Containers)}
 	c.Existing, err = listNames(ctx, h.in(s.Namespace), "deployment", "statefulset", "daemonset", "cronjob", "job", "persistentvolumeclaim")
 	if err != nil {
 		return nil, err
@@ -118,7 +121,7 @@ func (h *host) readCandidate(ctx context.Context, s *plan.Source) (*plan.Candida
 	c.Description, err = describe(ctx, s, h.opt.Compose.Environ)
 	nameIsTaken := s.Record == nil && len(c.Existing) > 0 // the conversion would only repeat that
 	if err == nil && !nameIsTaken {
-		err = h.convertCandidate(ctx, c)
+		err = h.convertCandidate(ctx, in, c)
 	}
 	if ctx.Err() != nil || client.IsTransient(err) {
 		return nil, clierr.Join([]error{ctx.Err(), err})
@@ -134,8 +137,12 @@ func (h *host) readCandidate(ctx context.Context, s *plan.Source) (*plan.Candida
 }
 
 // convertCandidate converts a project with the images that Docker has.
-func (h *host) convertCandidate(ctx context.Context, c *plan.Candidate) error {
-	conv := h.newConversion(c.Source, nil, compose.Discovery{Granted: true})
+func (h *host) convertCandidate(ctx context.Context, in *plan.Input, c *plan.Candidate) error {
+	if err := applyDockerNetworks(ctx, h.cluster, in.DockerNetworks(c), true); err != nil {
+		return err
+	}
+
+	conv := h.newConversion(c.Source, nil, compose.Discovery{Granted: true}, in.MovedNetwork(c))
 	if err := conv.convert(ctx, h.DockerInspector(c.WithCurrentImage(), images.Inspector(conv.opt, true))); err != nil {
 		return err
 	}
@@ -232,7 +239,6 @@ func (h *host) readStorage(ctx context.Context, in *plan.Input, c *plan.Candidat
 // readCluster adds the disk, the proxies and the ports of the cluster to in.
 func (h *host) readCluster(ctx context.Context, in *plan.Input) (err error) {
 	in.Disk = handover.VolumeDisk()
-	in.HasIPv6 = hasIPv6()
 	in.Firewall, err = h.readFirewall(ctx)
 	if err != nil {
 		return err
@@ -250,24 +256,6 @@ func (h *host) readCluster(ctx context.Context, in *plan.Input) (err error) {
 		in.TakenPorts = append(in.TakenPorts, ports...)
 	}
 	return nil
-}
-
-// hasIPv6 reports whether the host has an IPv6 address that is not local to a link or to Docker's bridges.
-func hasIPv6() bool {
-	interfaces, _ := net.Interfaces() // the result only selects a warning
-	for _, i := range interfaces {
-		if i.Name == "docker0" || strings.HasPrefix(i.Name, "br-") {
-			continue
-		}
-		addresses, _ := i.Addrs()
-		for _, address := range addresses {
-			prefix, err := netip.ParsePrefix(address.String())
-			if err == nil && prefix.Addr().Is6() && prefix.Addr().IsGlobalUnicast() {
-				return true
-			}
-		}
-	}
-	return false
 }
 
 // servicePorts returns the ports of the Services that are published on the nodes' own addresses.

@@ -3,6 +3,7 @@ package plan
 
 import (
 	"fmt"
+	"net/netip"
 	"slices"
 	"strings"
 
@@ -32,7 +33,6 @@ type Input struct {
 
 	Disk       volumeswap.Disk // of skein's volumes; its Size is 0 if it is unknown
 	TakenPorts []TakenPort
-	HasIPv6    bool // other machines can reach the host over IPv6
 	Firewall   Firewall
 	Proxies    []string // the namespaces that already have the discovery socket
 }
@@ -45,6 +45,9 @@ type Candidate struct {
 	Existing    []string             // the workloads and claims that the namespace has, as KIND/NAME
 	Problems    []Problem
 	Notes       []string
+
+	StoredNetwork compose.StoredNetwork
+	HostGateway   netip.Addr // according to the containers' hosts files; may be invalid
 }
 
 // A DockerVolume is a volume and its usage.
@@ -96,6 +99,9 @@ type Project struct {
 
 	Restricted []composenet.Port // see composenet.Origin
 	Relayed    bool
+
+	Network        *compose.MovedNetwork
+	DockerNetworks []composenet.Docker // the records to store
 }
 
 // A Mount describes what happens to a mount.
@@ -146,11 +152,11 @@ func New(in *Input) *Plan {
 	p.Groups = group(in.Node, moving)
 	p.Grants = grants(in, moving)
 	p.describeRest(in, moving)
-	p.describeIPv6(in, moving)
 	p.describeStaleMounts(in, moving)
 	for _, g := range p.Groups {
 		for _, project := range g.Projects {
 			project.planHosts(in, g)
+			project.planNetwork(in, g)
 		}
 	}
 	return p
@@ -171,10 +177,14 @@ func planProject(in *Input, candidate *Candidate) *Project {
 	}
 	p.checkContainers(in)
 	p.checkMissingPaths(in)
+	p.checkNetworks(in)
 	if p.Manifest == nil {
 		return p
 	}
 
+	if len(p.Problems) == 0 { // otherwise the ports may differ for a reason that is already listed
+		p.checkBindings(in)
+	}
 	p.checkLinks(in)
 	p.planServices()
 	p.planPorts(in)

@@ -1,7 +1,6 @@
 package plan
 
 import (
-	"net/netip"
 	"slices"
 	"strings"
 	"testing"
@@ -583,24 +582,6 @@ func TestServiceDoesNotStartOnAVolumeThatWasNotCopied(t *testing.T) {
 	expectText(t, p, "skein lacks the data of the anonymous volume /data")
 	if shop := projectOf(t, p, "shop"); len(shop.Problems) != 1 {
 		t.Errorf("the copied volume is a problem too: %v", shop.Problems)
-	}
-}
-
-func TestPlanWarnsAboutPortsOnIPv6(t *testing.T) {
-	t.Parallel()
-	for _, hasIPv6 := range []bool{false, true} {
-		s := newServer(t)
-		s.HasIPv6 = hasIPv6
-		ipv4 := network.PortBinding{HostIP: netip.IPv4Unspecified(), HostPort: "8081"}
-		ipv6 := network.PortBinding{HostIP: netip.IPv6Unspecified(), HostPort: "80"}
-		s.container("blog-web-1").NetworkSettings.Ports = network.PortMap{network.MustParsePort("8080/tcp"): {ipv4}}
-		s.container("proxy-traefik-1").NetworkSettings.Ports = network.PortMap{network.MustParsePort("80/tcp"): {ipv6}}
-
-		p := s.plan(t)
-		warns := strings.Contains(p.String(), "IPv6 addresses: 80.")
-		if asks := strings.Contains(p.Question(), "breaks"); warns != hasIPv6 || asks != hasIPv6 {
-			t.Errorf("with IPv6: %v, question %q for the plan\n%s", hasIPv6, p.Question(), p)
-		}
 	}
 }
 

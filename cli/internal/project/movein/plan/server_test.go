@@ -2,6 +2,7 @@ package plan
 
 import (
 	"context"
+	"net/netip"
 	"os"
 	"path/filepath"
 	"slices"
@@ -68,6 +69,8 @@ type server struct {
 	selected []string // nil selects all
 	existing map[string][]string
 	records  []*dockerproject.Project
+
+	storedNetwork compose.StoredNetwork
 }
 
 func newServer(t *testing.T) *server {
@@ -165,6 +168,21 @@ func (s *server) stopForMove(r *dockerproject.Project) {
 	}
 }
 
+// defaultBindings returns the addresses on which Docker publishes ports by default.
+func defaultBindings(requested network.PortMap) network.PortMap {
+	bound := network.PortMap{}
+	for port, bindings := range requested {
+		for _, b := range bindings {
+			if !b.HostIP.IsValid() {
+				bound[port] = append(bound[port], network.PortBinding{HostIP: netip.IPv6Unspecified(), HostPort: b.HostPort})
+				b.HostIP = netip.IPv4Unspecified()
+			}
+			bound[port] = append(bound[port], b)
+		}
+	}
+	return bound
+}
+
 func inspectImages(_ context.Context, requests []compose.ImageRequest) (map[string]*compose.Image, error) {
 	volumes := map[string][]string{"redis": {"/data"}, "postgres:17": {"/var/lib/postgresql/data"}}
 	images := map[string]*compose.Image{}
@@ -184,6 +202,11 @@ func (s *server) plan(t *testing.T) *Plan {
 		}
 	}
 
+	for _, c := range s.Containers {
+		if c.NetworkSettings.Ports == nil {
+			c.NetworkSettings.Ports = defaultBindings(c.HostConfig.PortBindings)
+		}
+	}
 	s.Records = s.records
 	s.Sources = Sources(s.Node, s.Containers, s.records)
 	for _, source := range s.Sources {
@@ -206,11 +229,14 @@ func (s *server) plan(t *testing.T) *Plan {
 		options.InPlace = &compose.InPlace{Node: s.Node, Directory: source.Directory, Home: source.Home, Replace: true}
 		options.Discovery.Granted = true
 		options.Inspect = inspectImages
-		options.Stored = func(context.Context, string) (*compose.Stored, error) { return &compose.Stored{VolumeKinds: true}, nil }
-		m, err := compose.Convert(t.Context(), options)
+		options.Stored = func(context.Context, string) (*compose.Stored, error) {
+			return &compose.Stored{VolumeKinds: true, Network: &s.storedNetwork}, nil
+		}
+		c := &Candidate{Source: source, Description: d, Existing: s.existing[source.Name], StoredNetwork: s.storedNetwork}
+		options.Moved = s.MovedNetwork(c)
+		c.Manifest, err = compose.Convert(t.Context(), options)
 		check(err)
-		c := &Candidate{Source: source, Description: d, Manifest: m, Existing: s.existing[source.Name]}
-		for _, note := range m.Warnings {
+		for _, note := range c.Manifest.Warnings {
 			c.Notes = append(c.Notes, note.String())
 		}
 		s.Candidates = append(s.Candidates, c)

@@ -1,7 +1,6 @@
 package plan
 
 import (
-	"maps"
 	"slices"
 	"strconv"
 	"strings"
@@ -173,25 +172,6 @@ func (p *Project) planPorts(in *Input) {
 		}
 	}
 	p.Ports = slices.Compact(p.Ports)
-}
-
-// describeIPv6 names the ports that Docker publishes on the host's IPv6 addresses, which skein does not.
-func (p *Plan) describeIPv6(in *Input, moving []*Project) {
-	var ports []string
-	for _, project := range moving {
-		for _, c := range project.Containers {
-			for _, b := range slices.Concat(slices.Collect(maps.Values(c.NetworkSettings.Ports))...) {
-				if b.HostIP.Is6() && !b.HostIP.IsLoopback() {
-					ports = append(ports, b.HostPort)
-				}
-			}
-		}
-	}
-
-	if in.HasIPv6 && len(ports) > 0 {
-		p.Broken = append(p.Broken, "skein publishes ports only over IPv4, so these no longer answer on this server's IPv6 addresses: "+listOf(ports)+
-			". Remove the AAAA records that lead to them first.")
-	}
 }
 
 // IsApplied reports whether the namespace has a workload for each service.

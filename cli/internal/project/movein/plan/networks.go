@@ -1,0 +1,167 @@
+package plan
+
+import (
+	"maps"
+	"net/netip"
+	"slices"
+
+	"github.com/skein-dev/skein/cli/compose"
+	"github.com/skein-dev/skein/internal/composenet"
+	"github.com/skein-dev/skein/internal/dockerengine"
+)
+
+const bridgeOption = "com.docker.network.bridge."
+
+// networkNames returns the sorted names of the networks that a project's containers or services use,
+// including the default bridge.
+func (c *Candidate) networkNames() []string {
+	var names []string
+	for _, container := range c.Containers {
+		names = slices.AppendSeq(names, maps.Keys(container.NetworkSettings.Networks))
+	}
+	for _, service := range c.Description.Services {
+		names = append(names, service.Networks...)
+	}
+
+	slices.Sort(names)
+	return slices.DeleteFunc(slices.Compact(names), func(name string) bool { return name == "host" || name == "none" })
+}
+
+// resumesNetwork reports whether an interrupted move has stored the project's network. Docker cannot describe
+// that again, because a stopped container has neither addresses nor ports.
+func (c *Candidate) resumesNetwork(node string) bool {
+	return c.Interrupted(node) && c.StoredNetwork.Spec.Origin != nil
+}
+
+// DockerNetworks returns the records that the move of a candidate stores, without the addresses of the
+// containers that stay. It needs the Description and the StoredNetwork.
+func (in *Input) DockerNetworks(c *Candidate) (records []composenet.Docker) {
+	if c.resumesNetwork(in.Node) {
+		return nil
+	}
+
+	names := c.networkNames()
+	if !slices.Contains(names, composenet.DefaultBridge) {
+		names = append(names, composenet.DefaultBridge)
+	}
+	for _, name := range names {
+		if n, exists := in.Networks[name]; exists && n.Driver == dockerengine.BridgeDriver {
+			records = append(records, dockerengine.DescribeNetwork(n, in.Node))
+		}
+	}
+	return records
+}
+
+// MovedNetwork returns the network with which a candidate is converted. It has the same needs as DockerNetworks.
+func (in *Input) MovedNetwork(c *Candidate) *compose.MovedNetwork {
+	out := &compose.MovedNetwork{Spec: c.StoredNetwork.Spec}
+	out.Docker = slices.Concat(in.DockerNetworks(c), c.StoredNetwork.Docker) // the first of a name counts
+	if c.resumesNetwork(in.Node) {
+		return out
+	}
+
+	origin := &composenet.Origin{Node: in.Node, HostGateway: c.HostGateway}
+	if !origin.HostGateway.IsValid() {
+		origin.HostGateway = dockerengine.DescribeNetwork(in.Networks[composenet.DefaultBridge], in.Node).Gateway
+	}
+	out.Spec = composenet.ProjectSpec{Origin: origin, IPv6: new(c.publishesOverIPv6()), Networks: c.addresses()}
+	return out
+}
+
+// addresses returns the address that the first replica of each service has on each network.
+func (c *Candidate) addresses() []composenet.Network {
+	var spec composenet.ProjectSpec
+	for _, service := range c.Description.Services {
+		for _, container := range slices.Backward(c.running(service.Name)) {
+			for name, endpoint := range container.NetworkSettings.Networks {
+				if endpoint == nil || !endpoint.IPAddress.IsValid() {
+					continue
+				}
+				if name == composenet.DefaultBridge { // skein puts such a service on the default network
+					name = c.Name + "_default"
+				}
+
+				if spec.Network(name) == nil {
+					spec.Networks = append(spec.Networks, composenet.Network{Name: name, Addresses: map[string]netip.Addr{}})
+				}
+				spec.Network(name).Addresses[compose.Namespace(service.Name)] = endpoint.IPAddress
+			}
+		}
+	}
+	return spec.Networks
+}
+
+// checkNetworks refuses a project on a network whose behavior skein cannot keep.
+func (p *Project) checkNetworks(in *Input) {
+	if p.Interrupted(in.Node) {
+		return
+	}
+
+	for _, name := range p.networkNames() {
+		n, exists := in.Networks[name]
+		isAlone := name == composenet.DefaultBridge && len(p.Description.Services) == 1
+		switch {
+		case !exists:
+		case n.Driver != dockerengine.BridgeDriver:
+			p.refuse("use a bridge network and publish the ports, or keep the project in Docker",
+				"the network %s has the driver %s, so its containers would lose their addresses on it", name, n.Driver)
+		case n.Options[bridgeOption+"enable_icc"] == "false" && !isAlone:
+			p.refuse("put the services on separate networks instead",
+				"the network %s separates its containers with enable_icc=false, but in skein they would reach each other", name)
+		case n.Options[bridgeOption+"enable_ip_masquerade"] == "false" && !n.Internal:
+			p.refuse("use an internal network instead, or remove the option",
+				"the network %s has enable_ip_masquerade=false, but in skein its services would connect from the node's address", name)
+		}
+		p.checkNetworkName(in, name)
+	}
+}
+
+// checkNetworkName refuses a network that would merge with that of another server.
+func (p *Project) checkNetworkName(in *Input, name string) {
+	for _, d := range p.StoredNetwork.Docker {
+		if d.Name == name && d.Node != in.Node && name != composenet.DefaultBridge {
+			p.refuse(`give the network another name in Docker; if no project in skein uses it any more, run "skein delete dockernetwork `+d.ObjectName()+`"`,
+				"a network named %s has already moved from Docker on %s, and its projects would reach this one", name, d.Node)
+		}
+	}
+}
+
+// planNetwork sets the records that the move stores. It must follow the check of the firewall.
+func (p *Project) planNetwork(in *Input, g *Group) {
+	if p.Description == nil {
+		return
+	}
+
+	p.Network = in.MovedNetwork(p.Candidate)
+	if p.resumesNetwork(in.Node) {
+		return
+	}
+	p.Network.Spec.Origin.RestrictedPorts = p.Restricted
+	p.Network.Spec.Origin.Relayed = p.Relayed
+
+	p.DockerNetworks = in.DockerNetworks(p.Candidate)
+	for i := range p.DockerNetworks {
+		d := &p.DockerNetworks[i]
+		if d.Name != composenet.DefaultBridge {
+			d.Reserved = append(d.Reserved, stayingAddresses(in, g, d.Name)...)
+		}
+	}
+}
+
+// stayingAddresses returns the addresses on a network of the containers that Docker keeps after a group's move.
+func stayingAddresses(in *Input, g *Group, network string) (addresses []netip.Addr) {
+	for _, c := range in.Containers {
+		moves := slices.ContainsFunc(g.Projects, func(p *Project) bool { return hasContainer(p.Source, c) })
+		hasMoved := slices.ContainsFunc(in.Sources, func(s *Source) bool { return s.Moved(in.Node) && hasContainer(s, c) })
+		endpoint := c.NetworkSettings.Networks[network]
+
+		switch {
+		case moves, hasMoved, endpoint == nil:
+		case endpoint.IPAddress.IsValid():
+			addresses = append(addresses, endpoint.IPAddress)
+		case endpoint.IPAMConfig != nil && endpoint.IPAMConfig.IPv4Address.IsValid():
+			addresses = append(addresses, endpoint.IPAMConfig.IPv4Address)
+		}
+	}
+	return addresses
+}
