@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"net/netip"
 	"slices"
+	"strings"
 	"testing"
 
 	"github.com/google/go-cmp/cmp"
@@ -104,7 +105,8 @@ func TestInterruptedMoveKeepsTheStoredNetwork(t *testing.T) {
 		s := newServer(t)
 		s.storedNetwork = compose.StoredNetwork{Spec: stored}
 		s.addNetwork("blog_default", 20, nil)
-		if r := s.record("blog", phase, "blog"); resumes {
+		r := s.record("blog", phase, "blog")
+		if resumes {
 			s.stopForMove(r)
 			s.bind()
 		}
@@ -122,11 +124,12 @@ func TestPortsOpenWhereDockersDo(t *testing.T) {
 	for name, test := range map[string]struct {
 		edit    func(*dockerengine.Network)
 		bound   []string
+		listed  string
 		problem string
 	}{
-		"both families":    {bound: []string{"0.0.0.0", "::"}},
-		"no IPv6":          {bound: []string{"0.0.0.0"}},
-		"default address":  {edit: onLoopback, bound: []string{"127.0.0.1"}},
+		"both families":    {bound: []string{"0.0.0.0", "::"}, listed: "8081"},
+		"no IPv6":          {bound: []string{"0.0.0.0"}, listed: "8081"},
+		"default address":  {edit: onLoopback, bound: []string{"127.0.0.1"}, listed: "127.0.0.1:8081"},
 		"internal":         {edit: func(n *dockerengine.Network) { n.Internal = true }},
 		"unknown cause":    {bound: []string{"127.0.0.1"}, problem: "skein would publish ports of web that Docker does not: 8080/tcp on 0.0.0.0, 8080/tcp on ::"},
 		"open in Docker":   {edit: onLoopback, bound: []string{"127.0.0.1", "::1"}, problem: "skein would not publish ports of web that Docker does: 8080/tcp on ::1"},
@@ -150,6 +153,9 @@ func TestPortsOpenWhereDockersDo(t *testing.T) {
 			}
 			if !slices.Equal(got, test.bound) {
 				t.Errorf("the port opens on %q, want %q", got, test.bound)
+			}
+			if listed := strings.Join(movingProject(t, p, "blog").Ports, " "); listed != test.listed {
+				t.Errorf("the plan lists %q, want %q", listed, test.listed)
 			}
 		})
 	}

@@ -1,6 +1,7 @@
 package plan
 
 import (
+	"net"
 	"slices"
 	"strconv"
 	"strings"
@@ -148,30 +149,30 @@ func (p *Project) IsLeftStopped(service string) bool {
 	return scaled && replicas == 0
 }
 
-// planPorts refuses the ports that cannot open on every node.
+// planPorts lists the published ports, and refuses those that cannot open on every node.
 func (p *Project) planPorts(in *Input) {
-	for _, service := range p.Description.Services {
-		for _, port := range service.Ports {
-			number, err := strconv.Atoi(port.Published)
-			if err != nil || number == 0 {
-				continue // the converter warns
-			}
+	for _, port := range p.Manifest.Published {
+		if port.Port == 0 {
+			continue // the converter warns
+		}
 
-			name := strings.TrimSuffix(port.Published+"/"+port.Protocol, "/tcp")
-			if !slices.Contains([]string{"", "0.0.0.0", "::", "[::]"}, port.HostIP) {
-				p.Ports = append(p.Ports, port.HostIP+":"+name)
-				continue
-			}
+		protocol := strings.ToLower(port.Protocol)
+		name := strconv.Itoa(port.Port)
+		if !port.Addr.IsUnspecified() {
+			name = net.JoinHostPort(port.Addr.String(), name)
+		}
+		name = strings.TrimSuffix(name+"/"+protocol, "/tcp")
+		if !slices.Contains(p.Ports, name) {
 			p.Ports = append(p.Ports, name)
+		}
 
-			for _, taken := range in.TakenPorts {
-				if taken.Number == number && taken.Protocol == port.Protocol && taken.Namespace != p.Namespace {
-					p.refuse("free that port, or publish another one", "skein opens port %s of %s on every node, but %s uses it", name, service.Name, taken.Owner)
-				}
+		for _, taken := range in.TakenPorts {
+			isSame := taken.Number == port.Port && taken.Protocol == protocol
+			if isSame && port.Addr.IsUnspecified() && taken.Namespace != p.Namespace {
+				p.refuse("free that port, or publish another one", "skein opens port %s of %s on every node, but %s uses it", name, port.Service, taken.Owner)
 			}
 		}
 	}
-	p.Ports = slices.Compact(p.Ports)
 }
 
 // IsApplied reports whether the namespace has a workload for each service.
