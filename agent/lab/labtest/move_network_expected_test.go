@@ -22,19 +22,19 @@ var dockerTable = []row{
 	{withEgress, "h1:8000", "gateway of edge"},
 	{withEgress, "h1:8001", "gateway of shop_default"},
 	{withEgress, "h1:8003", "gateway of blog_default"},
-	{withEgress, "h1:8006", "gateway of media_default"},
+	{withEgress, "h1:8006", "gateway of blog_media"},
 
 	// IPv6 passes no rule in DOCKER-USER. The port on 0.0.0.0 has no IPv6.
 	{"h1 neighbor visitor", "[h1]:8000", "gateway of edge"},
 	{"h1 neighbor visitor", "[h1]:8003", "gateway of blog_default"},
-	{"h1 neighbor visitor", "[h1]:8006", "gateway of media_default"},
+	{"h1 neighbor visitor", "[h1]:8006", "gateway of blog_media"},
 
 	// Loopback.
 	{"h1", "127.0.0.1:8000 [::1]:8000", "gateway of edge"},
 	{"h1", "127.0.0.1:8001 127.0.0.1:8002", "gateway of shop_default"},
 	{"h1", "127.0.0.1:8003 [::1]:8003", "gateway of blog_default"},
 	{"h1", "127.0.0.1:8005", "gateway of quiet"},
-	{"h1", "127.0.0.1:8006 [::1]:8006", "gateway of media_default"},
+	{"h1", "127.0.0.1:8006 [::1]:8006", "gateway of blog_media"},
 
 	// Services that share a network.
 	{"proxy", "web", "fixed address"},
@@ -44,8 +44,8 @@ var dockerTable = []row{
 	{"api db", "web", "subnet of shop_default"},
 	{"ledger", "db db@vault", "subnet of vault"},
 	{"db", "ledger ledger@vault", "subnet of vault"},
-	{"torrent", "vpn vpn@media_default", "subnet of media_default"},
-	{"vpn", "vpn:7100", "subnet of media_default"},
+	{"torrent", "vpn vpn@blog_media", "subnet of blog_media"},
+	{"vpn", "vpn:7100", "subnet of blog_media"},
 
 	// The host reaches every container.
 	{"h1", "proxy@edge", "gateway of edge"},
@@ -53,7 +53,7 @@ var dockerTable = []row{
 	{"h1", "db@vault ledger@vault", "gateway of vault"},
 	{"h1", "blog@blog_default", "gateway of blog_default"},
 	{"h1", "admin@quiet", "gateway of quiet"},
-	{"h1", "vpn@media_default", "gateway of media_default"},
+	{"h1", "vpn@blog_media", "gateway of blog_media"},
 
 	// Before version 28, Docker lets a neighbor route to any published port, even to one on 127.0.0.1.
 	{"neighbor", "db@shop_default:7000", "neighbor"},

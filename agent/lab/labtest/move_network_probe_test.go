@@ -120,6 +120,7 @@ type answer struct {
 	cell
 	seenAs  string // the result of describe
 	address string
+	pid     string // of the client's container; empty on a machine
 }
 
 // probe lets all clients probe their targets at once. A client that cannot run has no answers, and is
@@ -166,7 +167,11 @@ func (s *networkServer) probe(targets []target, timeout time.Duration) (answers 
 
 // probeFrom runs the probe in the container of a process, or on a machine if pid is empty.
 func (s *networkServer) probeFrom(client, pid string, targets []target, timeout time.Duration) ([]answer, error) {
-	args := []string{"probe", timeout.String()}
+	interval := time.Second
+	if client == "neighbor" || client == "visitor" {
+		interval = 200 * time.Millisecond // to notice a port that is only briefly open to other machines
+	}
+	args := []string{"probe", timeout.String(), interval.String()}
 	byAddress := map[string]target{}
 	for _, t := range targets {
 		args = append(args, "tcp/"+t.address, "udp/"+t.address)
@@ -197,7 +202,7 @@ func (s *networkServer) probeFrom(client, pid string, targets []target, timeout 
 		protocol, address, _ := strings.Cut(probed, "/")
 		t := byAddress[address]
 
-		a := answer{cell{client, t.name, protocol}, s.describe(source), source}
+		a := answer{cell{client, t.name, protocol}, s.describe(source), source, pid}
 		if server != t.server {
 			a.seenAs += " at " + server
 		}

@@ -12,7 +12,7 @@ import (
 )
 
 // networkProjects lists the directories in testdata/network.
-var networkProjects = []string{"blog", "books", "front", "media", "shop", "tools"}
+var networkProjects = []string{"blog", "books", "front", "shop"}
 
 // networkReplicas has the number of containers of each service in these projects.
 var networkReplicas = map[string]int{"proxy": 1, "web": 2, "api": 1, "db": 1, "blog": 1, "ledger": 1, "admin": 1, "vpn": 1, "torrent": 1}

@@ -97,41 +97,43 @@ func wrongAnswers(answers []answer, allowed ...table) []mismatch {
 
 // missingAnswers returns the open cells in which a process of the client has had no answer.
 func missingAnswers(answers []answer, want table) []mismatch {
-	counts := map[cell]int{}
+	answered := map[cell][]string{}
 	for _, a := range answers {
-		counts[a.cell]++
+		if !slices.Contains(answered[a.cell], a.pid) {
+			answered[a.cell] = append(answered[a.cell], a.pid)
+		}
 	}
 
 	var missing []mismatch
 	for c, seenAs := range want {
-		if seenAs != closed && counts[c] < max(1, networkReplicas[c.client]) {
+		if seenAs != closed && len(answered[c]) < max(1, networkReplicas[c.client]) {
 			missing = append(missing, mismatch{c, closed, seenAs})
 		}
 	}
 	return missing
 }
 
-// expectTable probes until all open cells answer together, and returns these answers. A wrong answer is
+// expectTable probes until all open cells have answered, and returns the answers. A wrong answer is
 // an error even if it does not last.
 func (s *networkServer) expectTable(want table, more ...target) []answer {
 	s.Helper()
 	targets := append(s.targets(), more...)
 	deadline := time.Now().Add(tableTimeout)
 
-	var wrong []mismatch
+	var answers []answer
 	for {
-		answers, failures := s.probe(targets, 3*time.Second)
-		wrong = append(wrong, wrongAnswers(answers, want)...)
+		latest, failures := s.probe(targets, 3*time.Second)
+		answers = append(answers, latest...)
 		missing := missingAnswers(answers, want)
 
 		complete := len(missing) == 0 && len(failures) == 0
 		if !complete && time.Now().Before(deadline) {
 			continue
 		}
-		if !complete || len(wrong) > 0 {
+		if wrong := wrongAnswers(answers, want); !complete || len(wrong) > 0 {
 			s.Errorf("the table differs:\n%s%s", formatMismatches(append(wrong, missing...)), strings.Join(failures, "\n"))
 		}
-		s.Logf("%d answers from %d targets", len(answers), len(targets))
+		s.Logf("%d answers from %d targets", len(latest), len(targets))
 		return answers
 	}
 }

@@ -4,6 +4,7 @@ package labtest
 
 import (
 	"slices"
+	"strings"
 	"testing"
 )
 
@@ -62,9 +63,7 @@ func TestMoveKeepsNetworkTable(t *testing.T) {
 // updateProjects replaces every container.
 func (s *networkServer) updateProjects() {
 	before := findReplicas()
-	for _, project := range networkProjects {
-		s.run(0, "cd "+project+" && echo REVISION=2 >.env && skein apply")
-	}
+	s.run(0, "echo "+strings.Join(networkProjects, " ")+` | xargs -n1 -P0 sh -ec 'cd $0; echo REVISION=2 >.env; skein apply'`)
 
 	s.await(moveTimeout, "the old containers to exit", func() string {
 		for service, pids := range findReplicas() {

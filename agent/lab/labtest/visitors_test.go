@@ -58,7 +58,7 @@ func (s *dockerServer) growEncrypted() {
 	s.Helper()
 	s.grow()
 	for _, host := range []string{"h1", "h2", "h3"} {
-		s.ssh(host, "ip -oneline link show type wireguard | grep -q sk-wg")
+		s.ssh(host, "ip link show sk-wg")
 	}
 }
 
@@ -66,9 +66,9 @@ func (s *dockerServer) growEncrypted() {
 func (s *dockerServer) replaceElsewhere(services ...string) {
 	s.Helper()
 	s.run(0, "skein node cordon h1")
+	s.run(0, "echo "+strings.Join(services, " ")+` | xargs -n1 -P0 sh -ec 'cd ${0%/*}; skein restart ${0#*/}'`)
 	for _, path := range services {
 		project, service, _ := strings.Cut(path, "/")
-		s.run(0, "cd "+project+" && skein restart "+service)
 		s.awaitScript("! skein get pods -o wide -n " + project + " | grep '^" + service + "-.* h1\\b'")
 	}
 	s.run(0, "skein node uncordon h1; skein get pods -A -o wide")

@@ -1,9 +1,10 @@
 // Reach finds out which servers a client reaches, and which address they see.
 //
-//	reach serve NAME ADDRESS...     answers on each IPv4 address, over TCP and UDP, with "NAME CLIENT"
-//	reach probe TIMEOUT TARGET...   prints "TARGET NAME CLIENT" for each target that answers
+//	reach serve NAME ADDRESS...
+//	reach probe TIMEOUT INTERVAL TARGET...
 //
-// A target looks like tcp/web:7000 or udp/[::1]:7000.
+// The server answers on each IPv4 address, over TCP and UDP, with "NAME CLIENT". The probe prints
+// "TARGET NAME CLIENT" for each target that answers. A target looks like tcp/web:7000 or udp/[::1]:7000.
 package main
 
 import (
@@ -20,11 +21,9 @@ import (
 	"time"
 )
 
-const retryInterval = 200 * time.Millisecond
-
 func main() {
 	if len(os.Args) < 4 {
-		log.Fatal("usage: reach serve NAME ADDRESS... | reach probe TIMEOUT TARGET...")
+		log.Fatal("usage: reach serve NAME ADDRESS... | reach probe TIMEOUT INTERVAL TARGET...")
 	}
 	if os.Args[1] == "serve" {
 		serve(os.Args[2], os.Args[3:])
@@ -33,7 +32,9 @@ func main() {
 
 	timeout, err := time.ParseDuration(os.Args[2])
 	check(err)
-	probe(timeout, os.Args[3:])
+	interval, err := time.ParseDuration(os.Args[3])
+	check(err)
+	probe(timeout, interval, os.Args[4:])
 }
 
 func check(err error) {
@@ -76,14 +77,14 @@ func serveUDP(name string, socket net.PacketConn) {
 }
 
 // probe tries all targets at once.
-func probe(timeout time.Duration, targets []string) {
+func probe(timeout, interval time.Duration, targets []string) {
 	ctx, cancel := context.WithTimeout(context.Background(), timeout)
 	defer cancel()
 
 	var probes sync.WaitGroup
 	for _, target := range targets {
 		probes.Go(func() {
-			if answer := firstAnswer(ctx, target); answer != "" {
+			if answer := firstAnswer(ctx, interval, target); answer != "" {
 				fmt.Println(target, answer)
 			}
 		})
@@ -91,8 +92,8 @@ func probe(timeout time.Duration, targets []string) {
 	probes.Wait()
 }
 
-// firstAnswer starts a new attempt in each interval, so that it notices a port that opens only briefly.
-func firstAnswer(ctx context.Context, target string) string {
+// firstAnswer starts a new attempt in each interval, without waiting for the earlier ones.
+func firstAnswer(ctx context.Context, interval time.Duration, target string) string {
 	protocol, address, _ := strings.Cut(target, "/")
 	ask := askTCP
 	if protocol == "udp" {
@@ -112,7 +113,7 @@ func firstAnswer(ctx context.Context, target string) string {
 			return answer
 		case <-ctx.Done():
 			return ""
-		case <-time.After(retryInterval):
+		case <-time.After(interval):
 		}
 	}
 }
