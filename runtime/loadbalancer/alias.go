@@ -68,11 +68,6 @@ func (l *layout) translateAddress(slot expr.Any) []expr.Any {
 	return []expr.Any{loadConn(reg0), slot, mapTo(l.hosts), &expr.NAT{Type: expr.NATTypeDestNAT, Family: unix.NFPROTO_IPV4, RegAddrMin: reg0}}
 }
 
-// translateSource applies Alias.Sources.
-func (l *layout) translateSource() []expr.Any {
-	return []expr.Any{saddr(reg0), daddr(reg1), mapTo(l.sources), &expr.NAT{Type: expr.NATTypeSourceNAT, Family: unix.NFPROTO_IPV4, RegAddrMin: reg0}}
-}
-
 // slot returns the map, key and value of one endpoint of a frontend.
 func (t *Table) slot(f Frontend, id uint32, i int, e netip.AddrPort) (set *nftables.Set, key, val []byte) {
 	if f.Protocol == Any {

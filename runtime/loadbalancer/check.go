@@ -111,7 +111,7 @@ func isNotExist(err error) bool { return errors.Is(err, unix.ENOENT) || errors.I
 // expected returns the elements that each set should have.
 func (t *Table) expected() map[*nftables.Set]map[string][]byte {
 	l := t.layout
-	out := map[*nftables.Set]map[string][]byte{l.svc: {}, l.nodeport: {}, l.counts: {}, l.eps: {}, l.dispatch: {}, l.restricted: {}, l.clients: {}, l.allPorts: {}, l.hosts: {}}
+	out := map[*nftables.Set]map[string][]byte{l.svc: {}, l.nodeport: {}, l.counts: {}, l.eps: {}, l.dispatch: {}, l.restricted: {}, l.clients: {}, l.allPorts: {}, l.hosts: {}, l.relayed: {}}
 	for count, chain := range l.special() {
 		out[l.dispatch][string(number(count))] = []byte(chain.Name)
 	}
@@ -122,6 +122,9 @@ func (t *Table) expected() map[*nftables.Set]map[string][]byte {
 		set, key := t.frontendKey(f)
 		out[set][string(key)] = number(fe.id)
 		out[l.counts][string(number(fe.id))] = number(fe.count)
+		if fe.service.Relayed {
+			out[l.relayed][string(number(fe.id))] = nil
+		}
 		if len(fe.service.Sources) > 0 {
 			out[l.restricted][string(number(fe.id))] = nil
 			maps.Copy(out[l.clients], clientKeys(fe.id, fe.service.Sources))

@@ -22,6 +22,9 @@ type Closures struct {
 	// Paused lists frontends that behave as with Service.Hold, except for the given local Pods. A
 	// fully closed Pod can use only the frontends that list it.
 	Paused map[Frontend][]netip.Addr
+	// Accepted lists Paused frontends. The relay accepts the host's TCP connections to them, and those of
+	// the given local Pods, so that these clients do not time out while they wait.
+	Accepted map[Frontend][]netip.Addr
 }
 
 // Pauses reports whether new connections from a client to a frontend must wait.
@@ -44,6 +47,9 @@ func (c Closures) validate() error {
 	}
 	for _, exempt := range c.Paused {
 		all = append(all, exempt...)
+	}
+	for _, clients := range c.Accepted {
+		all = append(all, clients...)
 	}
 
 	for _, addr := range all {
@@ -108,6 +114,7 @@ func (l *layout) outgoingRules(c *nftables.Conn) {
 func (l *layout) pauseRules(c *nftables.Conn) {
 	l.rule(c, l.pick, saddr(reg0), inSet(l.closed), saddr(reg0), notIn(l.outgoing),
 		loadConn(reg0), saddr(reg1), notIn(l.exempt), verdictTo(expr.VerdictGoto, l.block))
+	l.rule(c, l.pick, loadConn(reg0), inSet(l.accepting), verdictTo(expr.VerdictJump, l.acceptHeld))
 	l.rule(c, l.pick, loadConn(reg0), saddr(reg1), notIn(l.exempt), loadConn(reg0), mapTo(l.paused), setScratch())
 }
 
@@ -137,6 +144,14 @@ func (t *Table) closureSets(want map[*nftables.Set]map[string][]byte, closures C
 		want[l.paused][string(number(front.id))] = number(count)
 		for _, pod := range exempt {
 			want[l.exempt][string(join(number(front.id), addrKey(pod)))] = nil
+		}
+
+		clients, accepts := closures.Accepted[f]
+		if accepts {
+			want[l.accepting][string(number(front.id))] = nil
+		}
+		for _, pod := range clients {
+			want[l.accepted][string(join(number(front.id), addrKey(pod)))] = nil
 		}
 	}
 	return nil

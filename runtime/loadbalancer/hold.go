@@ -94,10 +94,8 @@ func (t *Table) holdCount() (uint32, error) {
 	}
 	chain := t.conn.AddChain(&nftables.Chain{Table: l.table, Name: "hold"})
 	l.chains[countHold] = chain
-	const syn, ack = 0x02, 0x10
-	flags := &expr.Payload{DestRegister: reg0, Base: expr.PayloadBaseTransportHeader, Offset: 13, Len: 1}
 	l.rule(t.conn, chain, clearScratch()...)
-	l.rule(t.conn, chain, l4proto(reg0), equal(byte(TCP)), flags, mask(1, []byte{syn | ack}), equal(syn), statement)
+	l.ruleIf(t.conn, chain, isSYN(), statement)
 	l.rule(t.conn, chain, verdictTo(expr.VerdictGoto, l.refuse))
 	element := nftables.SetElement{Key: number(countHold), VerdictData: &expr.Verdict{Kind: expr.VerdictGoto, Chain: chain.Name}}
 	return countHold, t.conn.SetAddElements(l.dispatch, []nftables.SetElement{element})
@@ -250,6 +248,9 @@ func (t *Table) frontendOf(c connectionID) (Frontend, bool) {
 		if a.Pod == c.src.Addr() && a.Addr == dst {
 			candidates = append(candidates, Frontend{Addr: a.Service})
 		}
+	}
+	if service, ok := t.cfg.Subnets.Host[dst]; ok {
+		candidates = append(candidates, Frontend{Addr: service})
 	}
 	for _, f := range append(candidates, Frontend{Protocol: TCP, Port: c.dst.Port()}) {
 		if t.frontends[f] != nil {

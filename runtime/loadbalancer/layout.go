@@ -2,6 +2,7 @@ package loadbalancer
 
 import (
 	"net/netip"
+	"slices"
 
 	"github.com/google/nftables"
 	"github.com/google/nftables/binaryutil"
@@ -21,6 +22,14 @@ const (
 	markExternal   = 0x5c000000 // the address is preserved if replies return through this node
 	markPeer       = 0x5d000000
 	markKind       = 0xff000000
+
+	// markAnyKind has the bits that all kinds share, within markAnyKindMask.
+	markAnyKind     = 0x58000000
+	markAnyKindMask = 0xf8000000
+
+	// These flags are added once the endpoint is chosen.
+	flagRelayed  = 0x00800000 // the client is the relay
+	flagTunneled = 0x00400000 // the packets to the endpoint take the TunnelLink
 )
 
 // statusDNAT is IPS_DST_NAT, the conntrack status of a connection that was translated to an endpoint.
@@ -62,7 +71,12 @@ type layout struct {
 	agentFloating                                    *nftables.Set
 	restricted, clients, floating, routerSource      *nftables.Set
 	macs, peerRoutes, returning, tunneled            *nftables.Set
+	watched, lenient, denied                         *nftables.Set
+	hostAliases, gateways                            *nftables.Set
+	relayed, accepting, accepted, offered            *nftables.Set
 	refuse, silence, sticky, pick, choose            *nftables.Chain
+	outside, toHost, reroute, tunnelOut              *nftables.Chain
+	relayGate, relayOut, acceptHeld, offer           *nftables.Chain
 	pre, out, post, guard, rawOutput, input, forward *nftables.Chain
 	ingress, egress, allowIn, allowOut, replies      *nftables.Chain
 	output, closedIn, closedOut, block, queries      *nftables.Chain
@@ -146,6 +160,21 @@ func newLayout() *layout {
 	l.exempt = set("exempt", concat(mark, addr), true)
 	l.macs = mapping("macs", nftables.TypeEtherAddr, false, mark)
 	l.peerRoutes = mapping("ways", mark, false, addr)
+	l.watched = set("watched", addr, false)
+	l.lenient = set("lenient", addr, false)
+	l.denied = set("denied", concat(addr, addr, proto, port), true)
+	l.denied.Dynamic = true
+	l.denied.Size = maxDenied
+	l.hostAliases = mapping("host_aliases", addr, false, mark)
+	l.gateways = mapping("gateways", addr, false, addr)
+	l.relayed = set("relayed", mark, false)
+	l.accepting = set("accepting", mark, false)
+	l.accepted = set("accepted", concat(mark, addr), true)
+	l.offered = set("offered", concat(addr, port), true)
+	l.offered.Dynamic = true
+	l.offered.Size = maxQueued
+	l.offered.HasTimeout = true
+	l.offered.Timeout = holdTimeout
 
 	chain := func(name string) *nftables.Chain { return &nftables.Chain{Table: t, Name: name} }
 	base := func(name string, kind nftables.ChainType, hook *nftables.ChainHook, priority nftables.ChainPriority) *nftables.Chain {
@@ -169,6 +198,11 @@ func newLayout() *layout {
 	l.closedIn = chain("closed_in")
 	l.closedOut = chain("closed_out")
 	l.block = chain("block")
+	l.outside = chain("outside")
+	l.relayGate = chain("relay_gate")
+	l.relayOut = chain("relay_out")
+	l.acceptHeld = chain("accept_held")
+	l.offer = chain("offer")
 	l.pre = base("pre", nftables.ChainTypeNAT, nftables.ChainHookPrerouting, -100)
 	l.out = base("out", nftables.ChainTypeNAT, nftables.ChainHookOutput, -100)
 	l.post = base("post", nftables.ChainTypeNAT, nftables.ChainHookPostrouting, 100)
@@ -179,6 +213,9 @@ func newLayout() *layout {
 	l.queries = base("queries", nftables.ChainTypeFilter, nftables.ChainHookInput, 300) // after the host's firewalls
 	l.output = base("output", nftables.ChainTypeFilter, nftables.ChainHookOutput, 0)
 	l.forward = base("forward", nftables.ChainTypeFilter, nftables.ChainHookForward, 0)
+	l.toHost = base("to_host", nftables.ChainTypeNAT, nftables.ChainHookInput, 100)
+	l.reroute = base("reroute", nftables.ChainTypeRoute, nftables.ChainHookOutput, 10) // after output
+	l.tunnelOut = base("tunnel_out", nftables.ChainTypeFilter, nftables.ChainHookPostrouting, 110)
 	return l
 }
 
@@ -189,6 +226,7 @@ func (l *layout) sets() []*nftables.Set {
 		l.restricted, l.clients, l.floating, l.macs, l.peerRoutes, l.returning, l.tunneled,
 		l.allPorts, l.hosts, l.aliases, l.sources, l.routerSource, l.agentFloating,
 		l.closed, l.members, l.paused, l.exempt, l.outgoing, l.blocked,
+		l.watched, l.lenient, l.denied, l.hostAliases, l.gateways, l.relayed, l.accepting, l.accepted, l.offered,
 	}
 }
 
@@ -203,8 +241,12 @@ func (l *layout) build(c *nftables.Conn, cfg Config) error {
 	for _, chain := range []*nftables.Chain{
 		l.refuse, l.silence, l.sticky, l.pick, l.choose, l.ingress, l.egress, l.allowIn, l.allowOut, l.pre, l.out, l.post, l.replies, l.guard, l.rawOutput, l.input, l.forward,
 		l.output, l.closedIn, l.closedOut, l.block, l.queries,
+		l.outside, l.toHost, l.reroute, l.relayGate, l.relayOut, l.acceptHeld, l.offer,
 	} {
 		c.AddChain(chain)
+	}
+	if cfg.tunnelsVisitors() { // a base chain costs time for every packet
+		c.AddChain(l.tunnelOut)
 	}
 	l.rules(c, cfg)
 	for count, chain := range l.special() {
@@ -244,6 +286,11 @@ func (l *layout) rule(c *nftables.Conn, chain *nftables.Chain, exprs ...expr.Any
 	c.AddRule(&nftables.Rule{Table: l.table, Chain: chain, Exprs: exprs})
 }
 
+// ruleIf adds a rule that runs statements for the packets that match a condition.
+func (l *layout) ruleIf(c *nftables.Conn, chain *nftables.Chain, condition []expr.Any, statements ...expr.Any) {
+	l.rule(c, chain, slices.Concat(condition, statements)...)
+}
+
 // Helpers that build rule expressions.
 
 func saddr(reg uint32) expr.Any {
@@ -277,6 +324,59 @@ func clearScratch() []expr.Any {
 func loadConn(reg uint32) expr.Any { return &expr.Ct{Key: expr.CtKeyMARK, Register: reg} }
 
 func setConn() expr.Any { return &expr.Ct{Key: expr.CtKeyMARK, Register: reg0, SourceRegister: true} }
+
+// hasMark matches the connections whose mark has a value in the given bits.
+func hasMark(bits, value uint32) []expr.Any {
+	return []expr.Any{loadConn(reg0), mask(4, number(bits)), equal(number(value)...)}
+}
+
+// addFlag sets a bit in the connection's mark.
+func addFlag(flag uint32) []expr.Any {
+	set := &expr.Bitwise{SourceRegister: reg0, DestRegister: reg0, Len: 4, Mask: number(^flag), Xor: number(flag)}
+	return []expr.Any{loadConn(reg0), set, setConn()}
+}
+
+func setPacketMark(mark uint32) []expr.Any {
+	return []expr.Any{&expr.Immediate{Register: reg0, Data: number(mark)}, &expr.Meta{Key: expr.MetaKeyMARK, Register: reg0, SourceRegister: true}}
+}
+
+func isNew() []expr.Any {
+	return []expr.Any{&expr.Ct{Key: expr.CtKeySTATE, Register: reg0}, mask(4, number(expr.CtStateBitNEW)), notEqual(number(0)...)}
+}
+
+func isTranslated() []expr.Any {
+	return []expr.Any{&expr.Ct{Key: expr.CtKeySTATUS, Register: reg0}, mask(4, number(statusDNAT)), notEqual(number(0)...)}
+}
+
+func isSYN() []expr.Any {
+	const syn, ack = 0x02, 0x10
+	flags := &expr.Payload{DestRegister: reg0, Base: expr.PayloadBaseTransportHeader, Offset: 13, Len: 1}
+	return []expr.Any{l4proto(reg0), equal(byte(TCP)), flags, mask(1, []byte{syn | ack}), equal(syn)}
+}
+
+// fromHost matches the packets whose source is one of the host's addresses.
+func fromHost() []expr.Any {
+	return []expr.Any{&expr.Fib{Register: reg0, ResultADDRTYPE: true, FlagSADDR: true}, equal(number(unix.RTN_LOCAL)...)}
+}
+
+func sourceIn(p netip.Prefix) []expr.Any {
+	return append([]expr.Any{saddr(reg0)}, within(p, expr.CmpOpEq)...)
+}
+
+func sourceNotIn(p netip.Prefix) []expr.Any {
+	return append([]expr.Any{saddr(reg0)}, within(p, expr.CmpOpNeq)...)
+}
+
+func destinationIn(p netip.Prefix) []expr.Any {
+	return append([]expr.Any{daddr(reg0)}, within(p, expr.CmpOpEq)...)
+}
+
+func inputLink() expr.Any { return &expr.Meta{Key: expr.MetaKeyIIFNAME, Register: reg0} }
+
+// translateSourceTo translates a connection's source to the address in reg0.
+func translateSourceTo() expr.Any {
+	return &expr.NAT{Type: expr.NATTypeSourceNAT, Family: unix.NFPROTO_IPV4, RegAddrMin: reg0}
+}
 
 func equal(b ...byte) expr.Any { return &expr.Cmp{Op: expr.CmpOpEq, Register: reg0, Data: b} }
 

@@ -70,6 +70,9 @@ type Service struct {
 	// Uncounted leaves the frontend out of Traffic. It is meant for frontends that only receive
 	// probes. Otherwise, the probes would make every call to Traffic scan the conntrack table.
 	Uncounted bool
+	// Relayed serves only the connections of Config.Relay. Other clients reach the host's own listeners,
+	// among which is the relay's. A frontend on a loopback address must be Relayed.
+	Relayed bool
 }
 
 // MaxEndpoints is the maximum number of endpoints of one Service.
@@ -120,9 +123,13 @@ type Config struct {
 	// EncryptedLink, if set, is the only link on which packets from other nodes' Pods are accepted.
 	// Packets sent over this link must have a Pod address or the link's own address as their
 	// source. Packets from local Pods to other nodes' addresses are masqueraded. If EncryptedLink
-	// is empty, any link may be used.
+	// is empty, any link may be used. Otherwise TunnelLink runs inside it, and carries only the
+	// connections of external clients.
 	EncryptedLink string
 	Peers         []Peer
+	// PublishedOnly drops new connections from other hosts to Pod and Service addresses, except those
+	// that a node has sent or forwarded.
+	PublishedOnly bool
 	// Floating lists the addresses that move between nodes. They serve only Services; the host's
 	// own listeners are not reachable on them, except for the agent on AgentFloating.
 	Floating  []netip.Addr
@@ -130,7 +137,9 @@ type Config struct {
 	LocalPods []Pod
 	Policy    Policy
 	Aliases   []Alias
+	Subnets   Subnets
 	Closures  Closures
+	Relay     Relay
 	// Router, if valid, is the local address from which the HTTP router connects to its backends.
 	// Unlike the host's other connections, the router's connections are subject to the Policy of
 	// local Pods. Pods see these connections as coming from RouterSource, and other backends see
@@ -150,6 +159,11 @@ type Config struct {
 type Policy struct {
 	Ingress map[netip.Addr]Class // by Pod address
 	Egress  map[netip.Addr]Class // by Pod address
+	// Watched lists Pods in Ingress. TakeDenied returns the connections from other Pods that their classes
+	// do not allow.
+	Watched []netip.Addr
+	// Lenient lists the Watched Pods that accept such connections anyway.
+	Lenient []netip.Addr
 }
 
 // Class is a set of rules that allow traffic and the replies to that traffic. Everything else is
@@ -187,6 +201,8 @@ type Change struct {
 	AgentFloating *netip.Addr
 	// Aliases must be set whenever a frontend that an Alias names is added or deleted.
 	Aliases *[]Alias
+	// Subnets is used only together with Aliases. If it is nil then, there are none.
+	Subnets *Subnets
 	// Closures must be set whenever a frontend that it names changes.
 	Closures *Closures
 }

@@ -1,6 +1,7 @@
 package loadbalancer
 
 import (
+	"cmp"
 	"encoding/binary"
 	"maps"
 	"net/netip"
@@ -57,15 +58,16 @@ func (t *Table) syncNodeSets(b *batch, cfg Config, change Change) error {
 		}
 	}
 	if change.Aliases != nil {
-		reset(l.aliases, l.sources)
+		reset(l.aliases, l.sources, l.hostAliases, l.gateways)
 		t.aliasSets(want, cfg.Aliases)
+		t.subnetSets(want, cfg.Subnets)
 	}
 	if change.Policy != nil {
-		reset(l.isolatedIn, l.isolatedOut, l.classIn, l.classOut, l.peers, l.peerPorts, l.nets, l.netPorts)
+		reset(l.isolatedIn, l.isolatedOut, l.classIn, l.classOut, l.peers, l.peerPorts, l.nets, l.netPorts, l.watched, l.lenient)
 		t.policySets(want, cfg.Policy)
 	}
 	if change.Closures != nil {
-		reset(l.closed, l.outgoing, l.members, l.paused, l.exempt)
+		reset(l.closed, l.outgoing, l.members, l.paused, l.exempt, l.accepting, l.accepted)
 		if err := t.closureSets(want, cfg.Closures); err != nil {
 			return err
 		}
@@ -182,15 +184,19 @@ func (t *Table) policySets(want map[*nftables.Set]map[string][]byte, p Policy) {
 		}
 	}
 	maps.DeleteFunc(t.class, func(name string, _ uint32) bool { return !used[name] })
+
+	for _, pod := range p.Watched {
+		want[l.watched][string(addrKey(pod))] = nil
+	}
+	for _, pod := range p.Lenient {
+		want[l.lenient][string(addrKey(pod))] = nil
+	}
 }
 
+// freeClass returns an unused class number.
 func (t *Table) freeClass() uint32 {
-	taken := slices.Collect(maps.Values(t.class))
-	for id := uint32(1); ; id++ {
-		if !slices.Contains(taken, id) {
-			return id
-		}
-	}
+	t.lastClass++
+	return t.lastClass
 }
 
 // classElements computes the elements that allow the rules of a class.
@@ -256,27 +262,37 @@ func supernets(p netip.Prefix) []netip.Prefix {
 // subtractPorts returns the merged ranges of own that are not in others. All ranges have the same
 // protocol.
 func subtractPorts(own, others []PortRange) []PortRange {
-	var in [1 << 16]int8
-	for _, p := range own {
-		for n := int(p.First); n <= int(p.Last); n++ {
-			in[n] = 1
-		}
-	}
-	for _, p := range others {
-		for n := int(p.First); n <= int(p.Last); n++ {
-			in[n] = 0
-		}
-	}
+	others = mergePorts(others)
+
 	var out []PortRange
-	for n := 0; n < len(in); n++ {
-		if in[n] == 0 {
-			continue
+	for _, p := range mergePorts(own) {
+		next := int(p.First) // the lowest port that is neither in out nor excluded
+		for _, o := range others {
+			if int(o.Last) < next || o.First > p.Last {
+				continue
+			}
+			if int(o.First) > next {
+				out = append(out, PortRange{p.Protocol, uint16(next), o.First - 1})
+			}
+			next = int(o.Last) + 1
 		}
-		first := n
-		for n+1 < len(in) && in[n+1] == 1 {
-			n++
+		if next <= int(p.Last) {
+			out = append(out, PortRange{p.Protocol, uint16(next), p.Last})
 		}
-		out = append(out, PortRange{own[0].Protocol, uint16(first), uint16(n)})
+	}
+	return out
+}
+
+// mergePorts returns the sorted union of ranges of one protocol.
+func mergePorts(ranges []PortRange) []PortRange {
+	var out []PortRange
+	for _, p := range slices.SortedFunc(slices.Values(ranges), func(a, b PortRange) int { return cmp.Compare(a.First, b.First) }) {
+		last := len(out) - 1
+		if last >= 0 && int(p.First) <= int(out[last].Last)+1 {
+			out[last].Last = max(out[last].Last, p.Last)
+		} else {
+			out = append(out, p)
+		}
 	}
 	return out
 }

@@ -46,7 +46,7 @@ func (l *layout) returnReplies(c *nftables.Conn, cfg Config) {
 		link, notEqual([]byte(podLinkPrefix)...), daddr(reg0), inSet(l.localPods), saddr(reg0), notIn(l.nodes), saddr(reg0),
 	}
 	incoming = append(incoming, within(cfg.Pods, expr.CmpOpNeq)...)
-	l.rule(c, l.replies, append(incoming, &expr.Payload{DestRegister: reg0, Base: expr.PayloadBaseLLHeader, Offset: 6, Len: 6}, mapTo(l.macs), setConn())...)
+	l.rule(c, l.replies, append(incoming, sourceMAC(), mapTo(l.macs), setConn())...)
 	l.rule(c, l.replies, append(matchReply(link), mapTo(l.peerRoutes), &expr.Dup{RegAddr: reg0}, drop())...)
 }
 

@@ -6,7 +6,6 @@ import (
 
 	"github.com/google/nftables"
 	"github.com/google/nftables/expr"
-	"golang.org/x/sys/unix"
 )
 
 // hostOnlyRanges are the loopback and link-local ranges, which the router must not connect to.
@@ -18,7 +17,6 @@ func (l *layout) routerRules(c *nftables.Conn, cfg Config) {
 	from := func(rest ...[]expr.Any) []expr.Any {
 		return append([]expr.Any{saddr(reg0), equal(router...)}, slices.Concat(rest...)...)
 	}
-	to := func(p netip.Prefix) []expr.Any { return append([]expr.Any{daddr(reg0)}, within(p, expr.CmpOpEq)...) }
 
 	// Pods and other hosts can reach the router's address only through a frontend.
 	l.rule(c, l.guard, daddr(reg0), equal(router...), &expr.Meta{Key: expr.MetaKeyIIFNAME, Register: reg0}, notEqual(linkKey("lo")...), drop())
@@ -26,13 +24,11 @@ func (l *layout) routerRules(c *nftables.Conn, cfg Config) {
 	// node port would give the router's access to another Service's Pods.
 	l.rule(c, l.out, from([]expr.Any{accept()})...)
 
-	isNew := []expr.Any{&expr.Ct{Key: expr.CtKeySTATE, Register: reg0}, mask(4, number(expr.CtStateBitNEW)), notEqual(number(0)...)}
 	for _, p := range hostOnlyRanges {
-		l.rule(c, l.output, from(isNew, to(p), []expr.Any{verdictTo(expr.VerdictGoto, l.refuse)})...)
+		l.rule(c, l.output, from(isNew(), destinationIn(p), []expr.Any{verdictTo(expr.VerdictGoto, l.refuse)})...)
 	}
-	l.rule(c, l.output, from(isNew, []expr.Any{daddr(reg0), inSet(l.isolatedIn), verdictTo(expr.VerdictJump, l.ingress)})...)
+	l.rule(c, l.output, from(isNew(), []expr.Any{daddr(reg0), inSet(l.isolatedIn), verdictTo(expr.VerdictJump, l.ingress)})...)
 
-	snat := &expr.NAT{Type: expr.NATTypeSourceNAT, Family: unix.NFPROTO_IPV4, RegAddrMin: reg0}
-	l.rule(c, l.post, from(to(cfg.Pods), []expr.Any{saddr(reg0), mapTo(l.routerSource), snat})...)
+	l.rule(c, l.post, from(destinationIn(cfg.Pods), []expr.Any{saddr(reg0), mapTo(l.routerSource), translateSourceTo()})...)
 	l.rule(c, l.post, from([]expr.Any{&expr.Masq{}})...)
 }

@@ -17,6 +17,10 @@ func itoa(n uint32) string { return strconv.FormatUint(uint64(n), 10) }
 // cannot print such rules.
 func (l *layout) rules(c *nftables.Conn, cfg Config) {
 	l.closureRules(c, cfg)
+	l.subnetRules(c, cfg)
+	if cfg.PublishedOnly {
+		l.outsideRules(c, cfg)
+	}
 	if cfg.Router.Is4() {
 		l.routerRules(c, cfg) // first, because they override the general translations
 	}
@@ -30,10 +34,20 @@ func (l *layout) rules(c *nftables.Conn, cfg Config) {
 	if cfg.canReturnReplies {
 		l.returnReplies(c, cfg)
 	}
+	if cfg.Relay.User > 0 {
+		l.relayRules(c, cfg)
+	}
+	l.rule(c, l.relayGate, &expr.Immediate{Register: reg0, Data: number(0)}, setConn(), accept()) // not translated
+	if cfg.tunnelsVisitors() {
+		l.visitorRules(c, cfg)
+	}
 }
 
 // dnatRules adds the rules that pick the endpoint of a new connection.
 func (l *layout) dnatRules(c *nftables.Conn, cfg Config) {
+	if cfg.Relay.User > 0 {
+		l.rule(c, l.refuse, cfg.Relay.flagRefusal()...)
+	}
 	l.rule(c, l.refuse, l4proto(reg0), equal(byte(TCP)), &expr.Reject{Type: unix.NFT_REJECT_TCP_RST})
 	l.rule(c, l.refuse, &expr.Reject{Type: unix.NFT_REJECT_ICMP_UNREACH, Code: 3})
 	l.rule(c, l.silence, drop())
@@ -41,6 +55,7 @@ func (l *layout) dnatRules(c *nftables.Conn, cfg Config) {
 	slot := &expr.Hash{SourceRegister: regB, DestRegister: reg1, Length: 4, Modulus: stickySlots, Seed: 0x5eed, Type: expr.HashTypeJenkins}
 	l.rule(c, l.sticky, slices.Concat(hasPorts(), []expr.Any{saddr(regB)}, translateEndpoint(slot, l.eps))...)
 	l.rule(c, l.sticky, append([]expr.Any{saddr(regB)}, l.translateAddress(slot)...)...)
+	l.rule(c, l.pick, loadConn(reg0), inSet(l.relayed), verdictTo(expr.VerdictJump, l.relayGate))
 	l.rule(c, l.pick, loadConn(reg0), inSet(l.restricted), loadConn(reg0), toBigEndian(), saddr(reg1), notIn(l.clients), drop())
 	l.rule(c, l.pick, loadConn(reg0), mapTo(l.counts), setScratch())
 	l.pauseRules(c)
@@ -60,11 +75,11 @@ func (l *layout) dnatRules(c *nftables.Conn, cfg Config) {
 		l4proto(reg0), dport(reg1), mapTo(l.nodeport), setConn(), verdictTo(expr.VerdictGoto, l.pick))
 	l.rule(c, l.pre, verdictTo(expr.VerdictJump, l.choose))
 	l.rule(c, l.out, verdictTo(expr.VerdictJump, l.choose))
+	l.rule(c, l.out, daddr(reg0), mapTo(l.hostAliases), setConn(), verdictTo(expr.VerdictGoto, l.pick))
 }
 
 // snatRules adds the rules that translate source addresses.
 func (l *layout) snatRules(c *nftables.Conn, cfg Config) {
-	l.rule(c, l.post, l.translateSource()...)
 	l.rule(c, l.post, saddr(reg0), daddr(reg1), inSet(l.hairpin), &expr.Masq{})
 	l.rule(c, l.post,
 		&expr.Ct{Key: expr.CtKeySTATUS, Register: reg0}, mask(4, number(statusDNAT)), notEqual(number(0)...),
@@ -107,8 +122,11 @@ func (l *layout) guardRules(c *nftables.Conn, cfg Config) {
 	link := func(reg uint32) expr.Any { return &expr.Meta{Key: expr.MetaKeyIIFNAME, Register: reg} }
 	l.rule(c, l.guard, link(reg0), equal([]byte(podLinkPrefix)...), link(reg0), saddr(regB), notIn(l.localLinks), drop())
 	if cfg.EncryptedLink != "" {
-		unencrypted := []expr.Any{link(reg0), notEqual([]byte(podLinkPrefix)...), link(reg0), notEqual(linkKey("lo")...), link(reg0), notEqual(linkKey(cfg.EncryptedLink)...), saddr(reg0)}
-		l.rule(c, l.guard, append(append(unencrypted, within(cfg.Pods, expr.CmpOpEq)...), drop())...)
+		unencrypted := []expr.Any{link(reg0), notEqual([]byte(podLinkPrefix)...), link(reg0), notEqual(linkKey("lo")...), link(reg0), notEqual(linkKey(cfg.EncryptedLink)...)}
+		if cfg.tunnelsVisitors() {
+			unencrypted = append(unencrypted, link(reg0), notEqual(linkKey(cfg.TunnelLink)...))
+		}
+		l.ruleIf(c, l.guard, slices.Concat(unencrypted, sourceIn(cfg.Pods)), drop())
 	}
 	if cfg.Resolver.IsValid() {
 		l.resolverRules(c, cfg.Resolver.As4())
@@ -140,7 +158,15 @@ func (l *layout) guardRules(c *nftables.Conn, cfg Config) {
 func (l *layout) tunnelRules(c *nftables.Conn, cfg Config) {
 	toPort := []expr.Any{l4proto(reg0), equal(byte(UDP)), dport(reg0), equal(binaryutil.BigEndian.PutUint16(cfg.Tunnel)...)}
 	id := &expr.Payload{DestRegister: reg0, Base: expr.PayloadBaseTransportHeader, Offset: 12, Len: 3}
-	l.rule(c, l.input, slices.Concat(toPort, []expr.Any{id, equal(binaryutil.BigEndian.PutUint32(cfg.TunnelID)[1:]...), saddr(reg0), notIn(l.nodes), drop()})...)
+	toTunnel := slices.Concat(toPort, []expr.Any{id, equal(binaryutil.BigEndian.PutUint32(cfg.TunnelID)[1:]...)})
+	if cfg.EncryptedLink == "" {
+		l.ruleIf(c, l.input, toTunnel, saddr(reg0), notIn(l.nodes), drop())
+	} else {
+		// The first address of a block is that of its node on the encrypted link.
+		fromNode := []expr.Any{inputLink(), equal(linkKey(cfg.EncryptedLink)...), saddr(reg0), mask(4, []byte{0, 0, 0, 255}), equal(0, 0, 0, 0)}
+		l.ruleIf(c, l.input, slices.Concat(toPort, fromNode), accept())
+		l.ruleIf(c, l.input, toTunnel, drop())
+	}
 	// Pods' packets are dropped regardless of the identifier. With UDP segmentation offload, a Pod
 	// can send several datagrams as one packet, and the rules see only the first.
 	l.rule(c, l.input, slices.Concat(toPort, []expr.Any{saddr(reg0)}, within(cfg.Pods, expr.CmpOpEq), []expr.Any{drop()})...)
@@ -222,8 +248,10 @@ func (l *layout) policyRules(c *nftables.Conn, cfg Config) {
 		l.rule(c, dir.allow, append([]expr.Any{loadScratch(reg0), dir.peer(reg1)}, l4proto(reg2), dport(reg3), inSet(l.peerPorts), returnVerdict())...)
 		l.rule(c, dir.allow, loadScratch(reg0), toBigEndian(), dir.peer(reg1), inSet(l.nets), returnVerdict())
 		l.rule(c, dir.allow, loadScratch(reg0), toBigEndian(), dir.peer(reg1), l4proto(reg2), dport(reg3), inSet(l.netPorts), returnVerdict())
-		l.rule(c, dir.allow, drop())
 	}
+	l.deniedRules(c, cfg)
+	l.rule(c, l.allowIn, drop())
+	l.rule(c, l.allowOut, drop())
 }
 
 // toBigEndian converts the number in reg0 to big-endian, as interval sets require.

@@ -1,6 +1,7 @@
 package loadbalancer
 
 import (
+	"cmp"
 	"context"
 	"encoding/binary"
 	"errors"
@@ -39,6 +40,7 @@ type Table struct {
 	free      []uint32
 	elems     map[*nftables.Set]map[string][]byte // elements of the non-frontend sets: key to value or range end
 	class     map[string]uint32
+	lastClass uint32
 }
 
 // frontendState is a Frontend as it was written to the kernel.
@@ -125,7 +127,8 @@ func (t *Table) Set(ctx context.Context, cfg Config) error {
 // sameChains reports whether cfg results in the current chains.
 func (t *Table) sameChains(cfg Config) bool {
 	return t.cfg.Pods == cfg.Pods && t.cfg.Services == cfg.Services && t.cfg.Tunnel == cfg.Tunnel && t.cfg.Resolver == cfg.Resolver && t.cfg.EncryptedLink == cfg.EncryptedLink &&
-		t.cfg.TunnelID == cfg.TunnelID && t.cfg.TunnelLink == cfg.TunnelLink && t.cfg.Router == cfg.Router && t.cfg.ResolverPort == cfg.ResolverPort
+		t.cfg.TunnelID == cfg.TunnelID && t.cfg.TunnelLink == cfg.TunnelLink && t.cfg.Router == cfg.Router && t.cfg.ResolverPort == cfg.ResolverPort &&
+		t.cfg.PublishedOnly == cfg.PublishedOnly && t.cfg.Relay == cfg.Relay
 }
 
 // Apply applies a change. Its cost does not depend on the number of other frontends. If the write
@@ -155,7 +158,7 @@ func fullChange(cfg Config) Change {
 	return Change{
 		Put: cfg.Frontends, Nodes: &cfg.Nodes, Tunneled: &cfg.Tunneled, LocalPods: &cfg.LocalPods, Policy: &cfg.Policy,
 		Peers: &cfg.Peers, Floating: &cfg.Floating, Aliases: &cfg.Aliases, RouterSource: &cfg.RouterSource, AgentFloating: &cfg.AgentFloating,
-		Closures: &cfg.Closures,
+		Closures: &cfg.Closures, Subnets: &cfg.Subnets,
 	}
 }
 
@@ -191,6 +194,7 @@ func (t *Table) configAfter(change Change) Config {
 	}
 	if change.Aliases != nil {
 		cfg.Aliases = *change.Aliases
+		cfg.Subnets = *cmp.Or(change.Subnets, &Subnets{})
 	}
 	return cfg
 }
@@ -288,6 +292,7 @@ func (t *Table) put(b *batch, f Frontend, s Service) error {
 		return nil
 	}
 	t.setSources(b, fe, s.Sources)
+	t.setRelayed(b, fe, s.Relayed)
 	slots := assignSlots(s, fe.slots)
 	for i, old := range fe.slots {
 		if i >= len(slots) || slots[i] != old {
@@ -333,7 +338,7 @@ func (t *Table) put(b *batch, f Frontend, s Service) error {
 }
 
 func sameService(a, b Service) bool {
-	return a.Affinity == b.Affinity && a.PreserveSource == b.PreserveSource && a.External == b.External && a.Silent == b.Silent && a.Hold == b.Hold &&
+	return a.Affinity == b.Affinity && a.PreserveSource == b.PreserveSource && a.External == b.External && a.Silent == b.Silent && a.Hold == b.Hold && a.Relayed == b.Relayed &&
 		slices.Equal(a.Endpoints, b.Endpoints) && slices.Equal(a.Sources, b.Sources)
 }
 
@@ -374,6 +379,7 @@ func (t *Table) remove(b *batch, f Frontend) {
 		return
 	}
 	t.setSources(b, fe, nil)
+	t.setRelayed(b, fe, false)
 	set, key := t.frontendKey(f)
 	b.delete(set, key, number(fe.id))
 	b.delete(t.layout.counts, number(fe.id), number(fe.count))

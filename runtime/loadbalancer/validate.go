@@ -12,6 +12,9 @@ func validate(c Change) error {
 		if (f.Addr.IsValid() || f.Protocol == Any) && !f.Addr.Is4() {
 			return notIPv4("Service", f.Addr)
 		}
+		if f.Addr.IsLoopback() && !s.Relayed {
+			return fmt.Errorf("port %d of %s is not relayed", f.Port, f.Addr)
+		}
 		if len(s.Endpoints) > MaxEndpoints {
 			return fmt.Errorf("%d endpoints for port %d of %s exceed the limit of %d", len(s.Endpoints), f.Port, f.Addr, MaxEndpoints)
 		}
@@ -36,6 +39,11 @@ func validate(c Change) error {
 					return notIPv4("Service alias", addr)
 				}
 			}
+		}
+	}
+	if c.Subnets != nil {
+		if err := c.Subnets.validate(); err != nil {
+			return err
 		}
 	}
 	if c.Nodes != nil {

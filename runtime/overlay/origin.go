@@ -12,20 +12,21 @@ import (
 // reply back to the peer regardless of the reply's destination.
 type Origin struct {
 	Peer string
-	Via  netip.Addr // first address of the peer's first block; it is routed to the peer
+	Via  netip.Addr // it is routed to the peer
 	MACs [][6]byte
 }
 
 // Origins returns the peers whose packets can be identified by MAC address, and that can be sent
 // replies with any destination. These are the peers on the same link and the peers behind a VXLAN
-// tunnel. WireGuard peers are excluded, because WireGuard passes only Pod addresses. Peers behind a
-// gateway are excluded, because the gateway forwards by destination only.
+// tunnel, which may be inside WireGuard. Peers behind a gateway are excluded, because the gateway
+// forwards by destination only.
 func (f *Fabric) Origins() []Origin {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if f.config == nil || f.config.Encrypt {
+	if f.config == nil {
 		return nil
 	}
+	known := f.peerMACs
 	f.peerMACs = map[netip.Addr]mac{}
 	neighbors := map[string]map[netip.Addr]mac{} // neighbors by link
 	var out []Origin
@@ -36,14 +37,20 @@ func (f *Fabric) Origins() []Origin {
 		}
 		via := p.Blocks[0].Masked().Addr()
 		origin := Origin{Peer: p.Name, Via: via, MACs: [][6]byte{vtep(via)}} // the peer may send through the tunnel even if this node does not
+		if w.kind == wireguard {
+			origin.Via = innerHop(via)
+		}
 		if w.kind == direct {
 			if neighbors[w.link] == nil {
 				neighbors[w.link] = f.neighborsOn(w.link)
 			}
 			m, resolved := neighbors[w.link][p.Addr]
-			f.peerMACs[p.Addr] = m
 			if !resolved {
 				f.resolve(w.link, p.Addr) // Watch reports the result
+				m = known[p.Addr]         // the kernel forgets the address of a peer that is idle or down
+			}
+			f.peerMACs[p.Addr] = m
+			if m == (mac{}) {
 				continue
 			}
 			origin.MACs = append(origin.MACs, m)

@@ -1,6 +1,6 @@
 // Package overlay routes Pod traffic between the nodes of a cluster. It uses plain routes to nodes
 // on the same link, and VXLAN with static entries to the others. It owns the links named in this
-// package, the routes with its Protocol, its addresses on lo, and a few sysctls, and leaves
+// package, the routes with its Protocol, its routing rules, its addresses on lo, and a few sysctls, and leaves
 // everything else in the namespace unchanged. Package network connects Pods to their node. The
 // package has no notion of API objects: a peer is a name, addresses and a key.
 package overlay
@@ -94,6 +94,8 @@ type Config struct {
 	Resolver netip.Addr
 	// Router, if valid, is also added to lo with host scope.
 	Router netip.Addr
+	// Local lists further addresses for lo.
+	Local []netip.Addr
 }
 
 // Fabric manages the cluster network in one network namespace. It is safe for concurrent use.
@@ -172,7 +174,7 @@ func (f *Fabric) Set(ctx context.Context, c Config) error {
 			errs = append(errs, fmt.Errorf("%s: %w", s, err))
 		}
 	}
-	return errors.Join(errs...)
+	return errors.Join(append(errs, f.setMarked(want.marked))...)
 }
 
 // compare computes the desired state for c on this host, and reads the current state.

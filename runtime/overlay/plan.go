@@ -102,6 +102,7 @@ type plan struct {
 	routes    map[routeKey]route
 	neighbors map[netip.Addr]mac // on the VXLAN link
 	forwards  map[mac]netip.Addr // on the VXLAN link: tunnel MAC to node address
+	marked    marked
 	paths     map[string]peerPath
 	link      string // underlay interface
 	mtu       int
@@ -135,6 +136,7 @@ func makePlan(c *Config, u underlay) plan {
 		neighbors: map[netip.Addr]mac{},
 		forwards:  map[mac]netip.Addr{},
 		paths:     make(map[string]peerPath, len(c.Peers)),
+		marked:    markedForRelay(),
 		link:      u.link,
 		mtu:       u.mtu,
 	}
@@ -143,7 +145,7 @@ func makePlan(c *Config, u underlay) plan {
 		// NAT gateways do not support hairpinning, so add the address to lo.
 		p.addresses[address{loopback, c.Self.Addr}] = true
 	}
-	for _, addr := range []netip.Addr{c.Resolver, c.Router} {
+	for _, addr := range append([]netip.Addr{c.Resolver, c.Router}, c.Local...) {
 		if addr.Is4() {
 			p.addresses[address{loopback, addr}] = true
 		}

@@ -135,7 +135,7 @@ func (f *Fabric) Remove() error {
 	if err != nil {
 		return err
 	}
-	errs := []error{nil}
+	errs := []error{f.setMarked(marked{})}
 	for _, s := range difference(plan{}, current) {
 		errs = append(errs, f.perform(s))
 	}

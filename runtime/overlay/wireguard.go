@@ -63,6 +63,9 @@ func (c *Config) planWireGuard(p *plan, u underlay) {
 	p.wg = &wgDevice{private: clamp(c.PrivateKey), port: c.WireGuardPort, mtu: p.mtu, peers: map[key]wgPeer{}}
 	p.addresses[address{WireGuardLink, c.Self.Blocks[0].Masked().Addr()}] = true
 	p.hardenLink(WireGuardLink)
+	if len(c.Peers) > 0 {
+		c.planInnerTunnel(p)
+	}
 }
 
 func (p *plan) addWireGuardPeer(c *Config, peer Peer, blocks []netip.Prefix) error {
@@ -81,6 +84,9 @@ func (p *plan) addWireGuardPeer(c *Config, peer Peer, blocks []netip.Prefix) err
 	p.paths[peer.Name] = peerPath{wireguard, peer.Addr, WireGuardLink}
 	for _, b := range blocks {
 		p.add(route{routeKey: routeKey{b, routeMetric}, link: WireGuardLink, src: c.Self.Blocks[0].Masked().Addr()})
+	}
+	if peer.Blocks[0].Masked() == blocks[0] {
+		p.addInnerPeer(blocks)
 	}
 	return nil
 }

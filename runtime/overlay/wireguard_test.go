@@ -142,8 +142,10 @@ func TestPodTrafficIsEncrypted(t *testing.T) {
 	if err := a.reach("10.64.2.5", port, 1420); err != nil {
 		t.Errorf("node to remote Pod: %v", err)
 	}
-	if links, _ := a.h.LinkList(); strings.Contains(fmt.Sprint(names(links)), VXLANLink) {
-		t.Errorf("an unencrypted tunnel still exists: %v", names(links))
+	tunnel, err := a.h.LinkByName(VXLANLink)
+	must(t, err)
+	if got := tunnel.(*netlink.Vxlan).SrcAddr.String(); got != "10.64.1.0" {
+		t.Errorf("the VXLAN tunnel starts at %s, want the node's address on the encrypted link", got)
 	}
 }
 
