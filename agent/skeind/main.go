@@ -17,6 +17,7 @@ import (
 	"github.com/skein-dev/skein/agent/lab"
 	mirrorprocess "github.com/skein-dev/skein/agent/volume/mirror/process"
 	"github.com/skein-dev/skein/runtime/image"
+	"github.com/skein-dev/skein/runtime/relay"
 	"github.com/skein-dev/skein/runtime/router/process"
 	"github.com/skein-dev/skein/runtime/runc/transfer"
 	"github.com/skein-dev/skein/runtime/shim"
@@ -38,10 +39,13 @@ const (
 )
 
 func main() {
-	// This program also runs as a child process that routes requests, mirrors volumes, unpacks
-	// layers or copies files. Those modes skip flag parsing to start faster.
+	// This program also runs as a child process that routes requests, relays ports, mirrors volumes,
+	// unpacks layers or copies files. Those modes skip flag parsing to start faster.
 	if len(os.Args) > 1 && os.Args[1] == process.Command {
 		os.Exit(process.Main(os.Args[2:]))
+	}
+	if len(os.Args) > 1 && os.Args[1] == relay.Command {
+		os.Exit(relay.Main(os.Args[2:]))
 	}
 	if len(os.Args) > 1 && os.Args[1] == mirrorprocess.Command {
 		os.Exit(mirrorprocess.Main(buildVersion(), os.Args[2:]))

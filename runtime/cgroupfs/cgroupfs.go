@@ -37,7 +37,10 @@ func cgroupDirs(group string) ([]string, error) {
 
 // Join moves this process out of the cgroup of the agent's service, into a cgroup next to
 // those of the containers. It exempts the cgroup from systemd-oomd, which ignores oom_score_adj.
-func Join(group string) error {
+func Join(group string) error { return Move(os.Getpid(), group) }
+
+// Move is like Join for another process.
+func Move(pid int, group string) error {
 	dirs, err := cgroupDirs(group)
 	errs := []error{err}
 	for _, dir := range dirs {
@@ -46,7 +49,7 @@ func Join(group string) error {
 			// This fails on cgroup v1, which systemd-oomd does not support either.
 			_ = unix.Setxattr(dir, "user.oomd_omit", []byte("1"), 0)
 
-			err = os.WriteFile(filepath.Join(dir, "cgroup.procs"), []byte(strconv.Itoa(os.Getpid())), 0)
+			err = os.WriteFile(filepath.Join(dir, "cgroup.procs"), []byte(strconv.Itoa(pid)), 0)
 		}
 		errs = append(errs, err)
 	}

@@ -61,14 +61,18 @@ func findListener(family, protocol uint8, target netip.AddrPort, exclude []netip
 }
 
 // forEachSocket calls fn for each socket of a family and protocol that is in one of the given
-// states.
+// states. It omits the relay's, which belong to published ports.
 func forEachSocket(family, protocol uint8, states uint32, fn func(addr netip.AddrPort, inode uint32)) error {
-	return forEachSocketAt(nil, family, protocol, states, fn)
+	return forEachSocketAt(nil, family, protocol, states, func(addr netip.AddrPort, inode, user uint32) {
+		if user != RelayUser() {
+			fn(addr, inode)
+		}
+	})
 }
 
-// forEachSocketAt is like forEachSocket for the network namespace of diag, or of the calling thread
-// if diag is nil.
-func forEachSocketAt(diag *nl.NetlinkSocket, family, protocol uint8, states uint32, fn func(addr netip.AddrPort, inode uint32)) error {
+// forEachSocketAt is like forEachSocket for all sockets in the network namespace of diag, or of the calling
+// thread if diag is nil.
+func forEachSocketAt(diag *nl.NetlinkSocket, family, protocol uint8, states uint32, fn func(addr netip.AddrPort, inode, user uint32)) error {
 	payload := make([]byte, diagRequestV2)
 	payload[0] = family
 	payload[1] = protocol
@@ -86,7 +90,7 @@ func forEachSocketAt(diag *nl.NetlinkSocket, family, protocol uint8, states uint
 		if family == unix.AF_INET6 {
 			addr = netip.AddrFrom16([16]byte(b[8:24])).Unmap()
 		}
-		fn(netip.AddrPortFrom(addr, binary.BigEndian.Uint16(b[4:])), binary.NativeEndian.Uint32(b[68:]))
+		fn(netip.AddrPortFrom(addr, binary.BigEndian.Uint16(b[4:])), binary.NativeEndian.Uint32(b[68:]), binary.NativeEndian.Uint32(b[64:]))
 		return true
 	})
 }

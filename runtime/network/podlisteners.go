@@ -45,7 +45,7 @@ func (p *Namespaces) UDPSockets(name string) ([]netip.AddrPort, error) {
 
 	var out []netip.AddrPort
 	for _, family := range []uint8{unix.AF_INET, unix.AF_INET6} {
-		err := forEachSocketAt(socket, family, unix.IPPROTO_UDP, bound, func(addr netip.AddrPort, _ uint32) {
+		err := forEachSocketAt(socket, family, unix.IPPROTO_UDP, bound, func(addr netip.AddrPort, _, _ uint32) {
 			out = append(out, addr)
 		})
 		if errors.Is(err, unix.ENOENT) {

@@ -10,7 +10,7 @@ cache=.cache/vm
 limit=${VM_LIMIT:-7200} # how long the VM may run, in seconds
 only=${VM_ONLY:-all}    # or: service, database, mirror, freeze, lab, copy, nfs, runtime, crowded
 # These packages depend on cgroups, nftables or quotas. The others would take an hour to emulate.
-kernel_packages=$(echo ./agent/network/hostfirewall ./runtime/{firewall,floating,loadbalancer,network,overlay,preflight,runc/...,shim/...,volume,volume/mirror/blockdev})
+kernel_packages=$(echo ./agent/network/hostfirewall ./runtime/{firewall,floating,loadbalancer,network,overlay,preflight,relay,runc/...,shim/...,volume,volume/mirror/blockdev})
 
 # The part "crowded" has a system of its own, so "all" does not include it. Its network interface
 # leads to a hub without other ports.

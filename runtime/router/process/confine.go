@@ -6,12 +6,9 @@ import (
 	"io/fs"
 	"log/slog"
 	"os"
-	"os/exec"
-	"runtime"
 	"runtime/debug"
 	"strconv"
 	"syscall"
-	"time"
 
 	"golang.org/x/sys/unix"
 
@@ -40,45 +37,7 @@ const (
 	gcPercent   = 200
 	memoryShare = 4
 	openFiles   = 1 << 20
-	timerSlack  = 50 * time.Microsecond // the kernel's default; the agent's is higher
 )
-
-// startRestricted starts cmd with no_new_privs, and without the agent's priority and timer slack.
-// These are per-thread attributes, so it sets them on a dedicated thread that exits afterward.
-func startRestricted(cmd *exec.Cmd) error {
-	result := make(chan error, 1)
-	go func() {
-		runtime.LockOSThread()
-		if unix.Gettid() == unix.Getpid() { // the main thread cannot exit, so keep it locked and use another
-			defer runtime.UnlockOSThread()
-			result <- startRestricted(cmd)
-			return
-		}
-		_ = unix.Setpriority(unix.PRIO_PROCESS, 0, 0) // the router works at any priority
-		_ = unix.Prctl(unix.PR_SET_TIMERSLACK, uintptr(timerSlack), 0, 0, 0)
-		if err := unix.Prctl(unix.PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0); err != nil {
-			result <- fmt.Errorf("set no_new_privs: %w", err)
-			return
-		}
-		result <- cmd.Start()
-	}()
-	return <-result
-}
-
-// closeInherited closes the descriptors that the agent inherited from its parent and passed on to
-// this process. It recognizes them by the missing close-on-exec flag, which is set on all
-// descriptors that this process has opened.
-func closeInherited() error {
-	entries, err := os.ReadDir("/proc/self/fd")
-	for _, e := range entries {
-		fd, _ := strconv.Atoi(e.Name())
-		flags, err := unix.FcntlInt(uintptr(fd), unix.F_GETFD, 0)
-		if err == nil && fd > unix.Stderr && flags&unix.FD_CLOEXEC == 0 {
-			unix.Close(fd)
-		}
-	}
-	return err
-}
 
 // tune sets this process's name, cgroup and resource limits. Failures are not fatal, because the
 // router works without these settings.

@@ -19,6 +19,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/skein-dev/skein/internal/notify"
+	"github.com/skein-dev/skein/runtime/helper"
 	"github.com/skein-dev/skein/runtime/router"
 )
 
@@ -87,7 +88,7 @@ func run(build, cgroup string) error {
 	if err != nil {
 		return fmt.Errorf("open the connection to the agent: %w", err)
 	}
-	if err := closeInherited(); err != nil {
+	if err := helper.CloseInherited(); err != nil {
 		return err
 	}
 	routerLog, err := openLog(".", RouterLog)

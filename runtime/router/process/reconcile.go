@@ -12,6 +12,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/skein-dev/skein/internal/routestats"
+	"github.com/skein-dev/skein/runtime/helper"
 )
 
 const (
@@ -27,7 +28,7 @@ const (
 
 // Run supervises the router until ctx is done. The router keeps running after it returns.
 func (s *Supervisor) Run(ctx context.Context) error {
-	build, err := buildID(s.cfg.Program)
+	build, err := helper.BuildID(s.cfg.Program)
 	if err != nil {
 		return fmt.Errorf("identify the router's binary: %w", err)
 	}

@@ -16,6 +16,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/skein-dev/skein/runtime/helper"
 	"github.com/skein-dev/skein/runtime/shim"
 )
 
@@ -24,16 +25,6 @@ const socketSuffix = ".sock"
 
 // Dir returns the router's directory within an agent's data directory.
 func Dir(dataDir string) string { return filepath.Join(dataDir, "router") }
-
-// buildID returns an identifier for a binary. A running process keeps its binary's inode allocated,
-// so a replacement binary always has a different inode and therefore a different ID.
-func buildID(program string) (string, error) {
-	var st unix.Stat_t
-	if err := unix.Stat(program, &st); err != nil {
-		return "", &fs.PathError{Op: "stat", Path: program, Err: err}
-	}
-	return fmt.Sprintf("%x-%x-%x-%x", st.Dev, st.Ino, st.Size, st.Mtim.Nano()), nil
-}
 
 // spawn starts a router process that has neither a configuration nor listeners.
 func (s *Supervisor) spawn() (*client, error) {
@@ -66,7 +57,7 @@ func (s *Supervisor) spawn() (*client, error) {
 		Stderr: log.files[newest], ExtraFiles: []*os.File{remote},
 		SysProcAttr: &syscall.SysProcAttr{Setsid: true},
 	}
-	if err := startRestricted(cmd); err != nil {
+	if err := helper.Start(cmd); err != nil {
 		_ = conn.Close()
 		return nil, err
 	}
