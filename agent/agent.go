@@ -210,6 +210,7 @@ func (a *Agent) assemble() error {
 		return err
 	}
 	hostInfo.Addresses = a.nodeAddresses
+	hostInfo.Conditions = a.dataplane.NodeConditions
 	hostInfo.AddVolumeSupport = (&supportReporter{agent: a}).addTo
 	a.format = &bootstrap.Format{
 		Name: a.cfg.Name, DataDir: a.cfg.DataDir, Newest: a.cfg.Format, Raft: a.raft, Replica: a.replica, Write: a.disk.Do, SupportedBy: a.nodeFormat, Logger: a.log,
@@ -272,6 +273,7 @@ func (a *Agent) assemble() error {
 	a.openReleaseFiles()
 	a.cluster.SetDuties(leaderDuties{a.api, a.leader})
 	a.discovery = a.newDiscovery()
+	a.api.ProjectNetworks.DataPlane = projectPlane{a.dataplane}
 	a.dockerGuard = a.newDockerGuard()
 	a.names = a.newNameKeeper()
 	a.node = node.New(node.Config{

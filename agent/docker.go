@@ -33,5 +33,8 @@ func (n dockerNode) Await(ctx context.Context, version uint64, namespaces []stri
 	if err := n.agent.dataplane.AwaitIndex(ctx, version); err != nil {
 		return fmt.Errorf("update the network: %w", err)
 	}
+	if err := n.agent.dataplane.SyncRelay(); err != nil {
+		return fmt.Errorf("update the ports on 127.0.0.1 and IPv6 addresses: %w", err)
+	}
 	return nil
 }

@@ -41,6 +41,7 @@ import (
 	"github.com/skein-dev/skein/runtime/netprobe"
 	"github.com/skein-dev/skein/runtime/network"
 	"github.com/skein-dev/skein/runtime/overlay"
+	"github.com/skein-dev/skein/runtime/relay"
 	"github.com/skein-dev/skein/runtime/router/process"
 	"github.com/skein-dev/skein/runtime/runc"
 )
@@ -60,8 +61,8 @@ type DataPlane struct {
 	// Floating manages addresses that move between nodes; see dataplane.Config. If it is nil, this
 	// node takes no such addresses.
 	Floating dataplane.Floating
-	// Listen opens a loopback port. If it is nil, Pods are not reachable over loopback.
-	Listen func(ctx context.Context, at netip.AddrPort) (net.Listener, error)
+	// Relay serves the ports on loopback and IPv6 addresses. It may be nil.
+	Relay dataplane.Relay
 	// Connect checks that a Pod accepts TCP connections. It may be nil.
 	Connect func(ctx context.Context, at netip.AddrPort) error
 	// Links watches Pod interfaces and reports broken ones. It may be nil.
@@ -93,14 +94,18 @@ func openDataPlane(cfg Config, upstreams func() []string, log *slog.Logger) (Dat
 	}
 	probes := filepath.Join(cfg.RunDir, "probes")
 	return DataPlane{
-		Table: table, Floating: floatingAddrs, Overlay: fabric, Names: names, Listener: network.Listener, Listeners: new(network.Listeners).List, Links: network.WatchLinks, Listen: listenAt,
+		Table: table, Floating: floatingAddrs, Overlay: fabric, Names: names, Listener: network.Listener, Listeners: new(network.Listeners).List, Links: network.WatchLinks, Relay: newRelay(cfg, log),
 		PortUsers: new(network.Listeners).OnPorts, Prober: netprobe.New(probes), Connect: connectTo,
 		IPv6: ports.HostHasIPv6, Firewall: ports.HostFirewall{ProbeDir: probes},
 	}, nil
 }
 
-func listenAt(ctx context.Context, at netip.AddrPort) (net.Listener, error) {
-	return new(net.ListenConfig).Listen(ctx, "tcp4", at.String())
+func newRelay(cfg Config, log *slog.Logger) *relay.Supervisor {
+	opt := relay.Options{Dir: filepath.Join(cfg.DataDir, "relay"), Program: "/proc/self/exe", Logger: log.With("component", "relay")}
+	if cfg.CgroupParent != "" {
+		opt.Cgroup = filepath.Join(cfg.CgroupParent, "relay")
+	}
+	return relay.NewSupervisor(opt)
 }
 
 // upstreams returns the host's DNS servers.
@@ -137,14 +142,22 @@ func (a *Agent) connect() error {
 		Broadcast: func(data []byte) error { return a.gossip.SetHint(gossip.Readiness, data) },
 		Received:  func() (map[string][]byte, <-chan struct{}) { return a.gossip.Hints(gossip.Readiness) },
 	})
-	a.dataplane = dataplane.New(dataplane.Config{
+	cfg := dataplane.Config{
 		Node: a.cfg.Name, Address: a.cfg.Advertise.Addr(), Port: a.cfg.Listen.Port(), Network: networkID(a.id.ClusterID()), Ranges: a.ranges, Mode: overlay.Mode(a.cfg.PodNetwork), Key: a.tunnel,
-		Replica: a.replica, Table: plane.Table, Overlay: plane.Overlay, Names: plane.Names, Listener: plane.Listener, Listeners: plane.Listeners, Floating: plane.Floating, LeaseAddresses: a.leaseAddresses, Links: plane.Links, Listen: plane.Listen, RepairPod: func(uid string) { a.node.Wake(uid) }, Sandboxes: a.driver.Sandboxes,
+		Replica: a.replica, Table: plane.Table, Overlay: plane.Overlay, Names: plane.Names, Listener: plane.Listener, Listeners: plane.Listeners, Floating: plane.Floating, LeaseAddresses: a.leaseAddresses, Links: plane.Links, RepairPod: func(uid string) { a.node.Wake(uid) }, Sandboxes: a.driver.Sandboxes,
 		PortUsers: plane.PortUsers, Suspects: a.gossip.Suspects, SuspectsChanged: a.gossip.Changed, ReadinessReports: a.readinessReports,
 		Wake: a.wake, AwaitOpen: a.awaitOpenOn, Connect: plane.Connect, AbortConnections: a.abortConnections, Sockets: a.podSockets, Resolv: a.podResolv,
 		BeforeAck: func(ctx context.Context) error { return a.routing.Sync(ctx) },
 		Ack:       a.cluster.AckEndpoints, LeaderChanged: a.cluster.LeaderChanged, DialFrom: a.driver.Dial, SelfTest: plane.Prober != nil, Logger: a.log,
-	})
+		Relay: plane.Relay, Format: func() uint32 { return a.format.Replicated() }, // assemble sets a.format and a.api
+		ReportForeign: func(ctx context.Context, list []dataplane.ForeignConnection) error {
+			return a.api.ProjectNetworks.Report(ctx, foreignConnections(list))
+		},
+	}
+	if plane.Firewall != nil {
+		cfg.Reaches = plane.Firewall.Reaches
+	}
+	a.dataplane = dataplane.New(cfg)
 	a.routerPorts = a.newRouterPorts(plane)
 	if plane.Prober != nil {
 		a.selfTest, err = a.newSelfTest(plane.Prober)

@@ -26,6 +26,7 @@ type apiClient struct {
 	skeinv1connect.PlacementServiceClient
 	skeinv1connect.MaintenanceServiceClient
 	skeinv1connect.DockerProjectServiceClient
+	skeinv1connect.ProjectNetworkServiceClient
 	transport *http.Transport
 }
 
@@ -80,6 +81,6 @@ func (c *Cluster) newClient(number int, m *Machine) *apiClient {
 		skeinv1connect.NewClusterServiceClient(client), skeinv1connect.NewRolloutServiceClient(client), skeinv1connect.NewExplainServiceClient(client),
 		skeinv1connect.NewVolumeServiceClient(client), skeinv1connect.NewVolumeBackupServiceClient(client), skeinv1connect.NewNotificationServiceClient(client),
 		skeinv1connect.NewPlacementServiceClient(client), skeinv1connect.NewMaintenanceServiceClient(client),
-		skeinv1connect.NewDockerProjectServiceClient(client), transport,
+		skeinv1connect.NewDockerProjectServiceClient(client), skeinv1connect.NewProjectNetworkServiceClient(client), transport,
 	}
 }

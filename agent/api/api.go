@@ -25,6 +25,7 @@ import (
 	"github.com/skein-dev/skein/agent/api/pathmoves"
 	"github.com/skein-dev/skein/agent/api/peer"
 	"github.com/skein-dev/skein/agent/api/projectcopies"
+	"github.com/skein-dev/skein/agent/api/projectnetworks"
 	"github.com/skein-dev/skein/agent/api/releasefiles"
 	"github.com/skein-dev/skein/agent/api/streaming"
 	"github.com/skein-dev/skein/agent/api/tokenuse"
@@ -50,16 +51,17 @@ type Server struct {
 	*streamServer
 	*imageServer
 	*volumeServer
-	ProjectCopies  *projectcopies.Server
-	Inspection     *inspection.Server
-	ReleaseFiles   *releasefiles.Server
-	ClusterBackups *clusterbackups.Server
-	Notifications  *notifications.Server
-	Maintenance    *maintenance.Server
-	TokenUse       *tokenuse.Recorder
-	DNSZones       *dnszones.Server
-	DockerProjects *dockerprojects.Server
-	PathMoves      *pathmoves.Server
+	ProjectCopies   *projectcopies.Server
+	Inspection      *inspection.Server
+	ReleaseFiles    *releasefiles.Server
+	ClusterBackups  *clusterbackups.Server
+	Notifications   *notifications.Server
+	Maintenance     *maintenance.Server
+	TokenUse        *tokenuse.Recorder
+	DNSZones        *dnszones.Server
+	DockerProjects  *dockerprojects.Server
+	ProjectNetworks *projectnetworks.Server
+	PathMoves       *pathmoves.Server
 
 	kube                    *kube.Server
 	accountStreams          *callLimit
@@ -98,6 +100,7 @@ func New(cfg backend.Config, pages ...Page) *Server {
 	v.ClaimLister = clusterbackups.NewClaimLister(s.ClusterBackups)
 	s.PathMoves = pathmoves.New(b, v)
 	s.DockerProjects = dockerprojects.New(b, s.Inspection)
+	s.ProjectNetworks = projectnetworks.New(b)
 	s.Diagnoser.Inspector = s.Inspection
 	s.Diagnoser.MoveIsHeld = s.DockerProjects.IsHeld
 	s.kube = s.newKubeServer()
@@ -145,6 +148,7 @@ func (s *Server) registerClientServices(server *connect.Server) {
 	s.Maintenance.Register(server)
 	s.DNSZones.Register(server)
 	s.DockerProjects.Register(server)
+	s.ProjectNetworks.Register(server)
 	s.PathMoves.Register(server)
 }
 
@@ -172,6 +176,7 @@ func (s *Server) NodeHandler() http.Handler {
 	s.TokenUse.RegisterPeer(server)
 	s.ReleaseFiles.RegisterPeer(server)
 	s.DockerProjects.RegisterPeer(server)
+	s.ProjectNetworks.RegisterPeer(server)
 	s.PathMoves.RegisterPeer(server)
 	connecthttp.Mount(mux, server, connecthttp.WithReadMaxBytes(maxMessage),
 		connecthttp.WithCompressors()) // compressing for each of 1,000 nodes would dominate the CPU cost
@@ -198,6 +203,7 @@ func (s *Server) NodeHandler() http.Handler {
 	mux.Handle("/"+skeinv1connect.MaintenanceServiceName+"/", s.authenticated(s.forwardedCaller, connectCall, s.forwarded(forwarded)))
 	mux.Handle("/"+skeinv1connect.RouterLogServiceName+"/", s.authenticated(s.forwardedCaller, connectCall, s.forwarded(forwarded)))
 	mux.Handle("/"+skeinv1connect.DockerProjectServiceName+"/", s.authenticated(s.forwardedCaller, connectCall, s.forwarded(forwarded)))
+	mux.Handle("/"+skeinv1connect.ProjectNetworkServiceName+"/", s.authenticated(s.forwardedCaller, connectCall, s.forwarded(forwarded)))
 	mux.Handle("/"+skeinv1connect.PathMoveServiceName+"/", s.authenticated(s.forwardedCaller, connectCall, s.forwarded(forwarded)))
 	mux.Handle("/"+skeinv1connect.UnknownVolumeServiceName+"/", s.authenticated(s.forwardedCaller, connectCall, s.forwarded(forwarded)))
 	mux.HandleFunc("GET "+objects.PathAudit, s.ServeAuditLog)

@@ -402,6 +402,14 @@ var procedures = map[string]procedure{
 	rpc.PathMoveServicePlanPathMoveProcedure: moveProjects,
 	rpc.PathMoveServiceMovePathsProcedure:    moveProjects,
 
+	rpc.ProjectNetworkServiceGetProjectNetworkProcedure: byKind("get", func(p *planner, req *skeinv1.GetProjectNetworkRequest) {
+		p.add(authz.OnKey("get", object.ProjectNetworkKey(req.GetNamespace())))
+	}),
+	rpc.ProjectNetworkServiceListForeignClientsProcedure: byKind("get", func(p *planner, req *skeinv1.ListForeignClientsRequest) {
+		p.add(authz.OnKey("get", object.ProjectNetworkKey(req.GetNamespace())))
+	}),
+	rpc.ProjectNetworkServiceExplainVisitorProcedure: cluster("get", authz.APIGroup, "routers/log"), // which has such addresses too
+
 	rpc.DockerProjectServiceListDockerProjectsProcedure: byKind("list", func(p *planner, req *skeinv1.ListDockerProjectsRequest) {
 		p.add(authz.Action("list", "apps", "deployments").In(req.GetNamespace(), "")) // no namespace means all
 	}),

@@ -110,6 +110,10 @@ var connectCalls = map[string]call{
 	skeinv1connect.PathMoveServicePlanPathMoveProcedure: {verb: follow}, // it measures directories of any size
 	skeinv1connect.PathMoveServiceMovePathsProcedure:    {verb: follow},
 
+	skeinv1connect.ProjectNetworkServiceGetProjectNetworkProcedure:  {verb: read},
+	skeinv1connect.ProjectNetworkServiceListForeignClientsProcedure: {verb: read},
+	skeinv1connect.ProjectNetworkServiceExplainVisitorProcedure:     {verb: read},
+
 	skeinv1connect.DockerProjectServiceListDockerProjectsProcedure: {verb: read},
 	skeinv1connect.DockerProjectServiceHoldDockerMoveProcedure:     {verb: follow},
 	skeinv1connect.DockerProjectServiceJudgeDockerMoveProcedure:    {verb: follow},

@@ -52,6 +52,7 @@ import (
 	"github.com/skein-dev/skein/agent/leader/nodehealth"
 	"github.com/skein-dev/skein/agent/leader/policystatus"
 	"github.com/skein-dev/skein/agent/leader/preemption"
+	"github.com/skein-dev/skein/agent/leader/projectnetworks"
 	"github.com/skein-dev/skein/agent/leader/quotastatus"
 	"github.com/skein-dev/skein/agent/leader/rebalance"
 	"github.com/skein-dev/skein/agent/leader/reconcile"
@@ -236,6 +237,7 @@ func (l *Leader) newLeadership(log *slog.Logger) *leadership {
 	r.rebalancer = l.newRebalancer(t, owners, disruptions, volumes)
 	r.controllers = slices.Concat(r.controllers, services.Controllers(), disruptions.Controllers())
 	r.controllers = append(r.controllers, r.preemption.Controller(), ingress.New(t).Controller(), namespaces.New(t), closure.NewController(t))
+	r.controllers = append(r.controllers, projectnetworks.New(t))
 	if l.cfg.Objects != nil {
 		r.controllers = append(r.controllers, gatewayaddress.New(t, l.cfg.Objects()).Controller())
 	}

@@ -162,7 +162,11 @@ func nodeStatus(cfg Config, images []corev1.ContainerImage, pressure map[string]
 		}
 		status.Conditions = append(status.Conditions, c)
 	}
-	for _, c := range cfg.Machine.Missing {
+	further := cfg.Machine.Missing
+	if cfg.Machine.Conditions != nil {
+		further = slices.Concat(further, cfg.Machine.Conditions())
+	}
+	for _, c := range further {
 		c.LastTransitionTime = metav1.Time{Time: now.Truncate(time.Second)}
 		status.Conditions = append(status.Conditions, c)
 	}

@@ -1,7 +1,14 @@
 package object
 
 import (
+	"cmp"
+	"regexp"
+
+	corev1 "k8s.io/api/core/v1"
+
+	"github.com/skein-dev/skein/agent/object/networking"
 	"github.com/skein-dev/skein/agent/object/projectnetwork"
+	"github.com/skein-dev/skein/agent/object/release"
 	"github.com/skein-dev/skein/consensus/state"
 	"github.com/skein-dev/skein/internal/composenet"
 )
@@ -36,4 +43,30 @@ func DockerNetworks(store *state.Store) (list []*projectnetwork.DockerNetwork, _
 		list = append(list, d)
 	}
 	return list, nil
+}
+
+// ClientName returns the name by which a ProjectNetwork lists a Pod as a foreign client. It is that of its
+// Compose service, or else of its workload, or else its own.
+func ClientName(pod *corev1.Pod) string {
+	if service := pod.Labels["app"]; service != "" && release.InProject(pod.Namespace, pod.Labels) {
+		return service
+	}
+
+	kind, name := WorkloadOf(pod)
+	if kind == KindJob {
+		name = scheduledSuffix.ReplaceAllString(name, "")
+	}
+	return cmp.Or(name, pod.Name)
+}
+
+// scheduledSuffix is the time that a CronJob appends to the names of its Jobs.
+var scheduledSuffix = regexp.MustCompile(`-[0-9]{8,}$`)
+
+// OpensToAll reports whether an isolated project admits all clients to the ports of a Service. It does if they
+// are published, or if the Service is the user's own. The project's other Services only provide names.
+func OpensToAll(s *corev1.Service) bool {
+	if networking.AllPorts(s) {
+		return false
+	}
+	return s.Spec.Type != corev1.ServiceTypeClusterIP || !release.InProject(s.Namespace, s.Labels)
 }

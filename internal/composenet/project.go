@@ -71,6 +71,9 @@ type Origin struct {
 	Relayed bool `json:"relayed,omitempty"`
 }
 
+// Restricts reports whether a port is among RestrictedPorts.
+func (o Origin) Restricts(port Port) bool { return slices.Contains(o.RestrictedPorts, port) }
+
 // A Port is a port of one protocol.
 type Port struct {
 	Number   uint16 `json:"port"`

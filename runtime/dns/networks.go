@@ -20,6 +20,8 @@ type Client struct {
 	Service   string // the Scope.Service that the Pod belongs to, if any
 	Networks  []string
 	Links     map[string]string // maps a lowercase alias to a name or an address
+	Subnets   bool              // it gets Record.InSubnet
+	Private   bool              // as in Scope; it has subnets of its own
 	// Upstreams, as host:port, replace the server's upstreams. Dial connects to them from the Pod's
 	// network namespace, so that loopback addresses refer to the Pod and the Pod's egress policies
 	// apply.
@@ -40,7 +42,8 @@ type Record struct {
 	Network, Name string
 	Addrs         []netip.Addr
 	Fixed         netip.Addr // if set, replaces Addrs for clients of the same namespace
-	// Inside, if set, replaces both Addrs and Fixed for queries from the service's own Pods. These
+	InSubnet      netip.Addr // if set, replaces both for clients with Subnets
+	// Inside, if set, replaces all of them for queries from the service's own Pods. These
 	// Pods need real addresses, because programs bind to the address that their own name resolves
 	// to.
 	Inside []netip.Addr
@@ -64,6 +67,10 @@ func (r scopedRecord) contains(c *Client) bool {
 func (r scopedRecord) addrsFor(c *Client) []netip.Addr {
 	if (r.Service || len(r.Inside) > 0) && r.contains(c) {
 		return r.Inside
+	}
+	sameSubnet := r.scope.Namespace == c.Namespace || !r.scope.Private && !c.Private
+	if r.InSubnet.IsValid() && c.Subnets && sameSubnet {
+		return []netip.Addr{r.InSubnet}
 	}
 	if r.Fixed.IsValid() && r.scope.Namespace == c.Namespace {
 		return []netip.Addr{r.Fixed}

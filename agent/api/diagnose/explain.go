@@ -59,6 +59,7 @@ func (dg *Diagnoser) ExplainObject(ctx context.Context, ref *skeinv1.ObjectRef) 
 		f.explainNotListening(explanation, obj)
 		dg.explainControllerFailure(explanation, obj)
 		dg.explainDocker(explanation, obj)
+		dg.explainRefusals(explanation, obj)
 		return dg.explainHolds(explanation, obj), f.err
 	}
 	if explanation := dg.explainHolds(nil, obj); explanation != nil {

@@ -221,6 +221,12 @@ func (dg *Diagnoser) Overview(ctx context.Context) (*Overview, error) {
 	if err := dg.addDockerProjects(o); err != nil {
 		return nil, err
 	}
+	if err := dg.addProjectNetworks(o); err != nil {
+		return nil, err
+	}
+	if err := dg.addDegradedPorts(o); err != nil {
+		return nil, err
+	}
 	if err := dg.addRecovery(o); err != nil {
 		return nil, err
 	}
@@ -290,6 +296,9 @@ func (dg *Diagnoser) NamespaceOverview(ctx context.Context, namespaces []string)
 		return nil, err
 	}
 	if err := dg.addDockerProjects(o); err != nil {
+		return nil, err
+	}
+	if err := dg.addProjectNetworks(o); err != nil {
 		return nil, err
 	}
 

@@ -290,7 +290,8 @@ func (s *Server) nodeReport(name string, req *skeinv1.ReportRequest) (*logv1.Op,
 			continue // a downgraded node would never clear this condition
 		}
 		// The node clears its own conditions by omitting them.
-		isNodes := core.BlocksNewPods(c.Type) || c.Reason == core.ReasonPrerequisiteMissing || c.Type == core.NodeRouterReady || c.Type == core.NodeFirewallApplies
+		ofNetwork := c.Type == core.NodeRouterReady || c.Type == core.NodeFirewallApplies || c.Type == core.NodePortsDegraded
+		isNodes := core.BlocksNewPods(c.Type) || c.Reason == core.ReasonPrerequisiteMissing || ofNetwork
 		if !found && !isNodes {
 			status.Conditions = append(status.Conditions, c)
 		}

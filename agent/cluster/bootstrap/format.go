@@ -121,8 +121,13 @@ type decodedFormat struct {
 }
 
 // Writable returns the newest format that may be written.
-func (f *Format) Writable() uint32 {
-	row, ok := f.Raft.Store().Get(keyringKey)
+func (f *Format) Writable() uint32 { return f.in(f.Raft.Store()) }
+
+// Replicated is like Writable, but works on a node that is no voter too.
+func (f *Format) Replicated() uint32 { return f.in(f.Replica.Store()) }
+
+func (f *Format) in(s *state.Store) uint32 {
+	row, ok := s.Get(keyringKey)
 	if !ok {
 		return firstFormat
 	}

@@ -9,6 +9,7 @@ import (
 
 	"github.com/skein-dev/skein/agent/object/core"
 	"github.com/skein-dev/skein/agent/object/networking"
+	"github.com/skein-dev/skein/agent/object/podspec"
 )
 
 // A PodNetwork is a Pod's identity on the cluster network.
@@ -21,6 +22,7 @@ type PodNetwork struct {
 	Domain  string // subdomain
 
 	RecordedPorts string // the value of networking.AnnotationPodPorts
+	Networks      string // the value of podspec.AnnotationNetworks
 }
 
 // A Port is a named port of a Pod.
@@ -38,6 +40,7 @@ func podNetworkOf(p *corev1.Pod, labels map[string]string) PodNetwork {
 			}
 		}
 	}
+	w.Networks = p.Annotations[podspec.AnnotationNetworks]
 	w.RecordedPorts = p.Annotations[networking.AnnotationPodPorts]
 	w.Ports = append(w.Ports, networking.PodPorts(p.Annotations)...)
 	w.Serving = core.PodCondition(p, corev1.PodReady).Status == corev1.ConditionTrue
@@ -49,7 +52,7 @@ func podNetworkOf(p *corev1.Pod, labels map[string]string) PodNetwork {
 }
 
 func (w *PodNetwork) Same(o *PodNetwork) bool {
-	return w.Addr == o.Addr && w.Serving == o.Serving && w.Host == o.Host && w.Domain == o.Domain &&
+	return w.Addr == o.Addr && w.Serving == o.Serving && w.Host == o.Host && w.Domain == o.Domain && w.Networks == o.Networks &&
 		maps.Equal(w.Labels, o.Labels) && slices.Equal(w.Ports, o.Ports)
 }
 

@@ -2,8 +2,10 @@ package service
 
 import (
 	"context"
+	"maps"
 	"net/netip"
 	"slices"
+	"strings"
 
 	corev1 "k8s.io/api/core/v1"
 	networkingv1 "k8s.io/api/networking/v1"
@@ -15,7 +17,10 @@ import (
 	"github.com/skein-dev/skein/agent/leader/cache"
 	"github.com/skein-dev/skein/agent/leader/controller"
 	"github.com/skein-dev/skein/agent/object"
+	"github.com/skein-dev/skein/agent/object/networking"
+	"github.com/skein-dev/skein/agent/object/release"
 	"github.com/skein-dev/skein/consensus/state"
+	"github.com/skein-dev/skein/internal/composenet"
 	logv1 "github.com/skein-dev/skein/proto/log/v1"
 )
 
@@ -165,6 +170,7 @@ func (w *Controller) resolvePolicy(key state.Key) *object.ResolvedNetworkPolicy 
 		Name: key.Name, Namespace: key.Namespace, OwnerReferences: []metav1.OwnerReference{object.ControllerRef(p.object)},
 	}}
 	out.Spec.PodSelector = p.object.Spec.PodSelector
+	out.Spec.InProject = p.projectRole()
 	for _, t := range p.object.Spec.PolicyTypes {
 		rules := []object.ResolvedRule{}
 		if t == networkingv1.PolicyTypeIngress {
@@ -183,6 +189,21 @@ func (w *Controller) resolvePolicy(key state.Key) *object.ResolvedNetworkPolicy 
 	}
 	w.resolveForRouter(p, &out.Spec)
 	return out
+}
+
+func (p *policy) projectRole() networking.ProjectRole {
+	n := p.object
+	if n.Annotations[composenet.AnnotationAddsToProject] == "true" {
+		return networking.AddsToProject
+	}
+
+	// The policy of a network is named after the label that it selects.
+	selectsOwnName := maps.Equal(n.Spec.PodSelector.MatchLabels, map[string]string{n.Name: "true"})
+	ofNetwork := release.InProject(n.Namespace, n.Labels) && strings.HasPrefix(n.Name, "network-") && selectsOwnName
+	if ofNetwork || p.podPortPrefix != "" {
+		return networking.PrecedesIsolation
+	}
+	return ""
 }
 
 func (w *Controller) resolveRule(p *policy, s rule, egress bool) object.ResolvedRule {

@@ -3,6 +3,7 @@ package dataplane
 import (
 	"context"
 	"net/netip"
+	"slices"
 	"sync"
 
 	corev1 "k8s.io/api/core/v1"
@@ -26,6 +27,9 @@ func (t *DataPlane) Admit(ctx context.Context, pod *corev1.Pod, addr netip.Addr)
 	}
 
 	local := newLocalPod(pod, addr)
+	if err := t.awaitProject(ctx, local); err != nil {
+		return err
+	}
 	return t.submit(ctx, &podChange{uid: string(pod.UID), pod: &local})
 }
 
@@ -83,6 +87,12 @@ func (t *DataPlane) submit(ctx context.Context, p *podChange) error {
 
 // applyPodChanges applies the changes in order, in one table update. The caller holds mu.
 func (t *DataPlane) applyPodChanges(ctx context.Context, batch []*podChange) error {
+	if slices.ContainsFunc(batch, func(p *podChange) bool { return p.pod == nil }) {
+		if err := t.takeDenied(); err != nil {
+			t.log.Debug("failed to read connections between projects", "err", err)
+		}
+	}
+
 	touched := map[loadbalancer.Frontend]bool{} // affected host ports; true if a remaining Pod uses the port
 	var removed []removedEndpoint
 	before := map[string]*localPod{} // previous state of each changed Pod; nil if it is new
@@ -118,9 +128,9 @@ func (t *DataPlane) applyPodChanges(ctx context.Context, batch []*podChange) err
 		return nil
 	}
 	pods := t.pods()
-	aliases := t.aliases()
-	change := loadbalancer.Change{LocalPods: &pods, Aliases: &aliases, Put: map[loadbalancer.Frontend]loadbalancer.Service{}}
-	if len(t.model.policies) > 0 {
+	change := loadbalancer.Change{LocalPods: &pods, Put: map[loadbalancer.Frontend]loadbalancer.Service{}}
+	t.setAliases(&change)
+	if t.model.hasPolicies() {
 		policy := t.policy()
 		change.Policy = &policy
 	}

@@ -84,9 +84,7 @@ func (t *DataPlane) localMembers(namespace string) []netip.Addr {
 
 // remoteMembers returns the addresses of a project's Pods on other nodes.
 func (m *model) remoteMembers(namespace string) []netip.Addr {
-	return slices.DeleteFunc(slices.Clone(m.closures[namespace].members), func(addr netip.Addr) bool {
-		return slices.ContainsFunc(m.nodes[m.self].blocks, func(block netip.Prefix) bool { return block.Contains(addr) })
-	})
+	return slices.DeleteFunc(slices.Clone(m.closures[namespace].members), m.isOwnAddress)
 }
 
 // isolationOf returns the isolation that a local Pod must have. That of a deleted Pod never falls: its node
@@ -132,13 +130,16 @@ func (t *DataPlane) syncClosures() loadbalancer.Closures {
 
 	out := loadbalancer.Closures{Closed: map[netip.Addr][]netip.Addr{}, Paused: map[loadbalancer.Frontend][]netip.Addr{}}
 	members := map[string][]netip.Addr{}
+	paused := map[string][]loadbalancer.Frontend{}
 	for namespace, p := range t.held {
 		local := t.localMembers(namespace)
 		for _, f := range t.pausedFrontends(p) {
 			out.Paused[f] = local
+			paused[namespace] = append(paused[namespace], f)
 		}
 		members[namespace] = slices.Concat(local, t.model.remoteMembers(namespace))
 	}
+	out.Accepted = t.acceptedClients(paused)
 
 	closed := map[string]isolation{}
 	for uid, l := range t.localPods {

@@ -63,6 +63,7 @@ func (t *DataPlane) dnsClients() map[netip.Addr]dns.Client {
 		}
 		out[l.Addr] = dns.Client{
 			ID: uid, Namespace: l.namespace, Service: l.labels[labelService], Networks: l.networks, Links: l.links, Upstreams: l.upstreams,
+			Subnets: t.model.projects[l.namespace].UsesSubnets(), Private: t.model.isCopy(l.namespace),
 			Dial: func(ctx context.Context, network, addr string) (net.Conn, error) {
 				return t.cfg.DialFrom(ctx, uid, network, addr)
 			},
@@ -180,7 +181,9 @@ func (t *DataPlane) addComposeNames(e *dns.Entry, s *service) {
 	// Resolve to the replica addresses only if several Pods get connections. A Pod that is still
 	// starting during a rolling update does not turn the service into a scaled one.
 	addrs := e.Addrs
-	if ready, fallback := t.targets(s); len(replicas) > 0 && (len(ready) > 1 || len(ready) == 0 && len(fallback) > 1) {
+	ready, fallback := t.targets(s)
+	scaled := len(replicas) > 0 && (len(ready) > 1 || len(ready) == 0 && len(fallback) > 1)
+	if scaled {
 		addrs = replicas
 	}
 	for _, network := range slices.Sorted(maps.Keys(s.networks)) {
@@ -189,8 +192,12 @@ func (t *DataPlane) addComposeNames(e *dns.Entry, s *service) {
 			r.Network = network
 			scope.Records = append(scope.Records, r)
 		}
+		var inSubnet netip.Addr
+		if !scaled || m.Addr.IsValid() {
+			inSubnet = t.model.subnetAddr(s.Namespace, scope.Service, network)
+		}
 		for _, name := range m.Names {
-			add(dns.Record{Name: name, Addrs: addrs, Fixed: m.Addr, Inside: members, Service: true})
+			add(dns.Record{Name: name, Addrs: addrs, InSubnet: inSubnet, Fixed: m.Addr, Inside: members, Service: true})
 		}
 		add(dns.Record{Name: "tasks." + m.Names[0], Addrs: members})
 		for _, c := range running {
@@ -202,7 +209,7 @@ func (t *DataPlane) addComposeNames(e *dns.Entry, s *service) {
 			if prefix != "" {
 				name = prefix + "-1"
 			}
-			add(dns.Record{Name: name, Addrs: e.Addrs, Fixed: m.Addr, Inside: members, Service: true, Pointer: true})
+			add(dns.Record{Name: name, Addrs: e.Addrs, InSubnet: inSubnet, Fixed: m.Addr, Inside: members, Service: true, Pointer: true})
 		case prefix != "":
 			for i := range replicas {
 				add(dns.Record{Name: prefix + "-" + strconv.Itoa(i+1), Addrs: replicas[i : i+1], Inside: members[i : i+1], Pointer: true})
@@ -247,7 +254,9 @@ func (t *DataPlane) aliases() []loadbalancer.Alias {
 					continue
 				}
 				alias := loadbalancer.Alias{Pod: l.Addr, Service: vip, Addr: vip, Sources: from}
-				if m.Addr.IsValid() && l.namespace == s.Namespace {
+				if addr := t.model.subnetAddrFor(l.namespace, s.Namespace, s.Spec.Selector[labelService], network); addr.IsValid() {
+					alias.Addr = addr
+				} else if m.Addr.IsValid() && l.namespace == s.Namespace {
 					alias.Addr = m.Addr
 				}
 				out = append(out, alias)

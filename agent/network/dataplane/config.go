@@ -36,6 +36,7 @@ type Table interface {
 	Check(ctx context.Context) ([]string, error)
 	ClosedPods() (closed, outgoing []netip.Addr, _ error)
 	TakeBlocked() (_ []loadbalancer.Blocked, complete bool, _ error)
+	TakeDenied() ([]loadbalancer.Denied, error)
 	Flows(addrs []netip.Addr) ([]loadbalancer.Flow, error)
 	Forget(stale loadbalancer.Stale) (uint, error)
 	Connections(peers []netip.Addr) ([]loadbalancer.Connection, error)
@@ -123,9 +124,14 @@ type Config struct {
 	// PortUsers lists the programs that listen on the given TCP ports, like
 	// network.Listeners.OnPorts. If it is nil, the router's ports get no special treatment.
 	PortUsers func(ports ...uint16) ([]network.Listening, error)
-	// Listen opens a TCP listener on a loopback address. If it is nil, loopback ports are not
-	// proxied, for UDP either.
-	Listen func(ctx context.Context, at netip.AddrPort) (net.Listener, error)
+	// Relay is nil if no ports are relayed.
+	Relay Relay
+	// Format returns the stored format that all nodes support. It is required with Relay.
+	Format func() uint32
+	// Reaches reports whether the host's firewall lets Pods connect to a listener of the host. It may be nil.
+	Reaches func(ctx context.Context, at netip.AddrPort) (bool, error)
+	// ReportForeign sends connections to the leader. It may be nil.
+	ReportForeign func(ctx context.Context, list []ForeignConnection) error
 	// Links reports broken links and routes to local Pods, like network.WatchLinks. If it is nil,
 	// links are not watched. RepairPod requests a repair of the network of the Pod with the given
 	// UID.

@@ -34,7 +34,6 @@ type DataPlane struct {
 	log            *slog.Logger
 	acks           *acks
 	flushes        chan removedEndpoint
-	loopback       *loopback
 	retargetSignal notify.Signal // retargeted has new entries
 	mtuChanged     notify.Signal // the Pod MTU has changed
 	tableFailed    notify.Signal // tableErr was set
@@ -68,17 +67,23 @@ type DataPlane struct {
 	counted        map[netip.Addr]countedPod // the fully closed Pods
 
 	routerFrontends map[loadbalancer.Frontend]loadbalancer.Service // as written to the table
+
+	applied    loadbalancer.Policy // the last result of policy
+	foreign    foreignLog
+	relayHolds bool  // the relay must listen on RelayAddr
+	innerOpen  *bool // the result of testInnerTunnel
 }
 
 // New returns a DataPlane. Call Run to start it.
 func New(cfg Config) *DataPlane {
 	log := cfg.Logger.With("component", "dataplane")
 	return &DataPlane{
-		cfg: cfg, log: log, floating: newFloating(cfg.Floating, cfg.LeaseAddresses, cfg.Ranges, log), acks: newAcks(cfg.BeforeAck, cfg.Ack, log), flushes: make(chan removedEndpoint, 4096), loopback: newLoopback(cfg.Listen), retargetSignal: notify.New(), mtuChanged: notify.New(),
+		cfg: cfg, log: log, floating: newFloating(cfg.Floating, cfg.LeaseAddresses, cfg.Ranges, log), acks: newAcks(cfg.BeforeAck, cfg.Ack, log), flushes: make(chan removedEndpoint, 4096), retargetSignal: notify.New(), mtuChanged: notify.New(),
 		retargeted: map[loadbalancer.Frontend][]netip.Addr{}, backends: newBackendFeed(),
 		demands: map[state.Key]*demand{}, demandChanged: notify.New(), wakes: make(chan state.Key, 256),
 		held: map[string]*heldProject{}, closedPods: map[string]isolation{}, blocked: map[string]*blockedLog{}, tableFailed: notify.New(),
 		model: newModel(cfg.Node, cfg.Ranges), suspect: map[string]bool{}, localPods: map[string]localPod{}, ready: make(chan struct{}),
+		foreign: foreignLog{pending: map[ForeignConnection]bool{}, reported: map[ForeignConnection]time.Time{}},
 	}
 }
 
@@ -104,7 +109,11 @@ func (t *DataPlane) Run(ctx context.Context) error {
 	}
 	group.Go(func() error { return t.acks.run(ctx, t.cfg.LeaderChanged) })
 	group.Go(func() error { return t.flushConntrack(ctx) })
-	group.Go(func() error { return t.loopback.run(ctx) })
+	if t.cfg.Relay != nil {
+		group.Go(func() error { return t.cfg.Relay.Run(ctx) })
+	}
+	group.Go(func() error { return t.reportForeign(ctx) })
+	group.Go(func() error { return t.testInnerTunnel(ctx, overlayChanged.Notify) })
 	group.Go(func() error { return t.floating.run(ctx) })
 	group.Go(func() error { return t.serveDemands(ctx) })
 	group.Go(func() error { return t.resolveOutsideHosts(ctx) })
@@ -166,6 +175,9 @@ func (t *DataPlane) Remove() error {
 	err := errors.Join(t.cfg.Table.Remove(), t.cfg.Overlay.Remove())
 	if t.cfg.Floating != nil {
 		err = errors.Join(err, t.cfg.Floating.Remove())
+	}
+	if t.cfg.Relay != nil {
+		err = errors.Join(err, t.cfg.Relay.Stop())
 	}
 	return err
 }

@@ -11,6 +11,7 @@ import (
 	"github.com/skein-dev/skein/agent/network/routernet"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/networking"
+	"github.com/skein-dev/skein/internal/composenet"
 	"github.com/skein-dev/skein/runtime/loadbalancer"
 )
 
@@ -26,6 +27,10 @@ func (t *DataPlane) addExternalFrontends(out map[loadbalancer.Frontend]loadbalan
 	f := hostFrontend(p)
 	entry := svc
 	entry.External = true
+	if t.model.isGuarded(s, f) {
+		t.addGuardedFrontend(out, s, f, entry)
+		return
+	}
 	if s.Spec.ExternalTrafficPolicy == corev1.ServiceExternalTrafficPolicyLocal {
 		entry.Endpoints = local
 		entry.Silent = true
@@ -52,8 +57,32 @@ func (t *DataPlane) addExternalFrontends(out map[loadbalancer.Frontend]loadbalan
 		}
 	}
 	if !t.isAgentPort(f) && t.exposes(s.Service) {
+		entry.Relayed = t.model.relaysFor(s.Namespace)
 		out[f] = entry
 	}
+}
+
+// isGuarded reports whether a published port opens only over IPv6, or is restricted by the firewall of the
+// project's original node. It must not open as a node port or on a pool address.
+func (m *model) isGuarded(s *service, f loadbalancer.Frontend) bool {
+	return networking.Balanced(s.Service) && (s.ipv6Only[f] || m.origin(s.Namespace).Restricts(portOf(f)))
+}
+
+// addGuardedFrontend adds the only external frontend of such a port.
+func (t *DataPlane) addGuardedFrontend(out map[loadbalancer.Frontend]loadbalancer.Service, s *service, f loadbalancer.Frontend, entry loadbalancer.Service) {
+	origin := t.model.origin(s.Namespace)
+	if origin.Restricts(portOf(f)) && origin.Node != t.cfg.Node {
+		return
+	}
+
+	if !networking.AwaitsPorts(s.Service) && !t.isAgentPort(f) && t.exposes(s.Service) {
+		entry.Relayed = s.ipv6Only[f] || t.model.relaysFor(s.Namespace)
+		out[f] = entry
+	}
+}
+
+func portOf(f loadbalancer.Frontend) composenet.Port {
+	return composenet.Port{Number: f.Port, Protocol: strings.ToUpper(f.Protocol.String())}
 }
 
 // exposes reports whether a Service's ports are open on this node.
@@ -65,7 +94,7 @@ func (t *DataPlane) exposes(s *corev1.Service) bool {
 func (t *DataPlane) serviceAt(f loadbalancer.Frontend) string {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if f.Addr.IsLoopback() {
+	if f.Addr.IsLoopback() && f.Addr != localhost {
 		return ""
 	}
 	f.Addr = netip.Addr{}
@@ -96,13 +125,10 @@ func (t *DataPlane) restoreServicePorts(change *loadbalancer.Change) {
 // returnPeers returns the nodes that this node sends replies back to, and those that send replies
 // back to it. The caller holds mu.
 func (t *DataPlane) returnPeers() []loadbalancer.Peer {
-	if t.cfg.Key != nil {
-		return nil
-	}
 	var out []loadbalancer.Peer
 	for _, o := range t.cfg.Overlay.Origins() {
 		peer := loadbalancer.Peer{Via: o.Via, MACs: o.MACs}
-		if n := t.model.nodes[o.Peer]; n.returns {
+		if n := t.model.nodes[o.Peer]; n.returns && t.returnsReplies() {
 			peer.Blocks = n.blocks
 		}
 		out = append(out, peer)
@@ -122,7 +148,7 @@ func samePeers(a, b []loadbalancer.Peer) bool {
 func (t *DataPlane) NodeAddresses() []corev1.NodeAddress {
 	out := t.floating.networks.list()
 	t.mu.Lock()
-	returns := t.initialized && t.cfg.Key == nil && t.cfg.Table.ReturnsReplies()
+	returns := t.initialized && t.returnsReplies() && t.cfg.Table.ReturnsReplies()
 	blocks := t.model.nodes[t.cfg.Node].blocks
 	t.mu.Unlock()
 	if returns && len(blocks) > 0 {

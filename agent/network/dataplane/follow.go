@@ -22,6 +22,8 @@ func (t *DataPlane) selectors() []state.Selector {
 		{Kind: object.KindGatewayAddress},
 		{Kind: release.KindClosure},
 		{Kind: object.KindDockerProject},
+		{Kind: object.KindProjectNetwork},
+		{Kind: object.KindDockerNetwork},
 	}
 }
 
@@ -73,10 +75,13 @@ func (t *DataPlane) applyBatch(ctx context.Context, b state.Batch) (rerouted boo
 		t.initialize(ctx)
 		return false
 	}
-	if diff.nodes {
+	if diff.nodes || diff.dockerNetworks {
 		t.setOverlay(ctx)
 	}
-	change := loadbalancer.Change{}
+	change := loadbalancer.Change{Put: map[loadbalancer.Frontend]loadbalancer.Service{}}
+	if diff.projects {
+		t.changeProjects(&change)
+	}
 	if diff.nodes {
 		nodes := t.model.addresses()
 		change.Nodes = &nodes
@@ -88,7 +93,6 @@ func (t *DataPlane) applyBatch(ctx context.Context, b state.Batch) (rerouted boo
 	if diff.ownBlocks && t.cfg.SelfTest {
 		pods := t.pods()
 		change.LocalPods = &pods
-		change.Put = map[loadbalancer.Frontend]loadbalancer.Service{}
 		t.addProbeService(change.Put)
 	}
 	if diff.ownBlocks {
@@ -106,7 +110,7 @@ func (t *DataPlane) applyBatch(ctx context.Context, b state.Batch) (rerouted boo
 		routerMoved = t.changeRouterFrontends(&change)
 	}
 	t.touchIsolatedBackends(diff.policies)
-	if len(diff.policies) > 0 || (diff.nodes || diff.gateways || routerMoved) && len(t.model.policies) > 0 {
+	if len(diff.policies) > 0 || diff.projects || diff.openPorts || (diff.nodes || diff.gateways || routerMoved) && t.model.hasPolicies() {
 		policy := t.policy()
 		change.Policy = &policy
 	}

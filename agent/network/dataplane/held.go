@@ -102,14 +102,6 @@ func (t *DataPlane) reserveHostPort(l localPod, f loadbalancer.Frontend) {
 	}
 }
 
-// proxiesFor reports whether the agent keeps a loopback port open for a namespace's held project.
-func (t *DataPlane) proxiesFor(namespace string, f loadbalancer.Frontend) bool {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	p := t.held[namespace]
-	return p != nil && p.hostPorts[f] && f.Addr.IsLoopback()
-}
-
 // pausedFrontends returns the frontends at which a project's outside clients wait. The caller holds mu.
 func (t *DataPlane) pausedFrontends(p *heldProject) []loadbalancer.Frontend {
 	all := t.hostPorts()

@@ -21,6 +21,7 @@ type localPod struct {
 	attachment
 	name      string // empty for an adopted sandbox whose Pod is unknown
 	namespace string
+	workload  string // see object.ClientName
 	labels    map[string]string
 	ports     map[string]loadbalancer.PortRange // by name
 	hostPorts map[loadbalancer.Frontend]uint16  // host port to container port
@@ -29,7 +30,7 @@ type localPod struct {
 func newLocalPod(pod *corev1.Pod, addr netip.Addr) localPod {
 	l := localPod{
 		Pod: loadbalancer.Pod{Addr: addr, Link: network.LinkName(string(pod.UID))}, name: pod.Name, namespace: pod.Namespace, labels: pod.Labels,
-		ports: map[string]loadbalancer.PortRange{}, hostPorts: map[loadbalancer.Frontend]uint16{}, attachment: attachmentOf(pod),
+		ports: map[string]loadbalancer.PortRange{}, hostPorts: map[loadbalancer.Frontend]uint16{}, attachment: attachmentOf(pod), workload: object.ClientName(pod),
 	}
 	for _, list := range [][]corev1.Container{pod.Spec.InitContainers, pod.Spec.Containers} {
 		for i := range list {
@@ -74,20 +75,29 @@ func (t *DataPlane) pods() []loadbalancer.Pod {
 // remain while it has no Pods.
 func (t *DataPlane) hostPorts() map[loadbalancer.Frontend]loadbalancer.Service {
 	out := map[loadbalancer.Frontend]loadbalancer.Service{}
-	for _, p := range t.held {
+	t.forEachHostPort(func(_ string, f loadbalancer.Frontend, svc loadbalancer.Service) { out[f] = svc })
+	return out
+}
+
+// forEachHostPort visits the ports of held projects, and then those of the local Pods.
+func (t *DataPlane) forEachHostPort(visit func(namespace string, f loadbalancer.Frontend, svc loadbalancer.Service)) {
+	add := func(namespace string, f loadbalancer.Frontend, endpoints ...netip.AddrPort) {
+		relayed := f.Addr.IsLoopback() || t.model.relaysFor(namespace)
+		visit(namespace, f, loadbalancer.Service{Endpoints: endpoints, PreserveSource: true, Relayed: relayed})
+	}
+
+	for namespace, p := range t.held {
 		for f := range p.hostPorts {
-			out[f] = loadbalancer.Service{PreserveSource: true}
+			add(namespace, f)
 		}
 	}
 	for _, l := range t.localPods {
 		for f, port := range l.hostPorts {
-			if t.isAgentPort(f) {
-				continue
+			if !t.isAgentPort(f) {
+				add(l.namespace, f, netip.AddrPortFrom(l.Addr, port))
 			}
-			out[f] = loadbalancer.Service{Endpoints: []netip.AddrPort{netip.AddrPortFrom(l.Addr, port)}, PreserveSource: true}
 		}
 	}
-	return out
 }
 
 // endpointAddrs returns the addresses of a frontend's endpoints.

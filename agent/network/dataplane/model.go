@@ -13,8 +13,10 @@ import (
 	"github.com/skein-dev/skein/agent/object/core"
 	"github.com/skein-dev/skein/agent/object/ingress"
 	"github.com/skein-dev/skein/agent/object/networking"
+	"github.com/skein-dev/skein/agent/object/projectnetwork"
 	"github.com/skein-dev/skein/agent/object/release"
 	"github.com/skein-dev/skein/consensus/state"
+	"github.com/skein-dev/skein/internal/composenet"
 	"github.com/skein-dev/skein/runtime/loadbalancer"
 )
 
@@ -37,6 +39,10 @@ type model struct {
 	pools            map[string]*object.AddressPool
 	gateways         map[state.Key]*ingress.GatewayAddress
 	gatewayPorts     map[state.Key][]ingress.BoundPort // by Service
+
+	projects       map[string]*projectnetwork.ProjectNetwork // by namespace
+	dockerNetworks map[string]*projectnetwork.DockerNetwork
+	subnets        map[projectnetwork.Scope]projectnetwork.Subnet
 }
 
 // A node holds the network settings of a cluster node.
@@ -60,6 +66,8 @@ type node struct {
 type service struct {
 	*corev1.Service
 	networks  map[string]networking.Membership // its Compose networks
+	ipv6      []composenet.Binding
+	ipv6Only  map[loadbalancer.Frontend]bool
 	slices    []*discoveryv1.EndpointSlice
 	frontends map[loadbalancer.Frontend]loadbalancer.Service
 }
@@ -78,6 +86,10 @@ type modelDiff struct {
 	gateways  bool
 	endpoints bool
 	unready   bool // an endpoint stopped being ready
+
+	projects       bool // a ProjectNetwork or a DockerNetwork changed
+	dockerNetworks bool
+	openPorts      bool // a Service changed that may open ports of a project
 }
 
 func newModel(self string, ranges networking.Ranges) *model {
@@ -86,6 +98,7 @@ func newModel(self string, ranges networking.Ranges) *model {
 		slices: map[state.Key]*discoveryv1.EndpointSlice{}, slicesByService: map[state.Key]map[state.Key]bool{},
 		endpointsByNode: map[string]map[state.Key]int{}, addrs: map[netip.Addr]int{}, policies: map[state.Key]*object.ResolvedNetworkPolicy{},
 		closures: map[string]closure{}, withheld: map[string]bool{},
+		projects: map[string]*projectnetwork.ProjectNetwork{}, dockerNetworks: map[string]*projectnetwork.DockerNetwork{},
 		pools: map[string]*object.AddressPool{}, gateways: map[state.Key]*ingress.GatewayAddress{}, gatewayPorts: map[state.Key][]ingress.BoundPort{},
 	}
 }
@@ -112,6 +125,9 @@ func (m *model) apply(b state.Batch, log *slog.Logger) modelDiff {
 		if err := m.put(row, &n, touched); err != nil {
 			log.Error("failed to decode object", "key", row.Key, "err", err)
 		}
+	}
+	if n.projects || len(n.policies) > 0 { // a policy marks a copy
+		m.updateSubnets()
 	}
 	if n.nodes {
 		for _, key := range m.manualServices() {
@@ -147,6 +163,12 @@ func (m *model) keys() []state.Key {
 	for namespace := range m.withheld {
 		out = append(out, object.DockerProjectKey(namespace))
 	}
+	for namespace := range m.projects {
+		out = append(out, object.ProjectNetworkKey(namespace))
+	}
+	for name := range m.dockerNetworks {
+		out = append(out, state.Key{Kind: object.KindDockerNetwork, Name: name})
+	}
 	for name := range m.pools {
 		out = append(out, state.Key{Kind: object.KindAddressPool, Name: name})
 	}
@@ -170,22 +192,7 @@ func (m *model) put(row *state.Row, n *modelDiff, touched map[state.Key]bool) er
 		if err != nil {
 			return err
 		}
-		next := &service{Service: obj}
-		if networking.AllPorts(obj) {
-			if next.networks, err = networking.Memberships(obj); err != nil {
-				return err
-			}
-		}
-		if old := m.services[row.Key]; old != nil {
-			next.frontends = old.frontends
-			next.slices = old.slices
-		} else {
-			next.frontends = m.deletedFrontends[row.Key]
-			delete(m.deletedFrontends, row.Key)
-		}
-		m.services[row.Key] = next
-		m.collectSlices(row.Key)
-		touched[row.Key] = true
+		return m.putService(row.Key, obj, n, touched)
 	case object.KindEndpointSlice:
 		obj, err := object.Decode[discoveryv1.EndpointSlice](row)
 		if err != nil {
@@ -213,6 +220,18 @@ func (m *model) put(row *state.Row, n *modelDiff, touched map[state.Key]bool) er
 		m.closures[row.Key.Namespace] = closure{uid: row.UID, isolation: isolationAt(obj.Stage), members: parseAddrs(obj.Members)}
 	case object.KindDockerProject:
 		return m.putDockerProject(row, touched)
+	case object.KindProjectNetwork:
+		obj, err := object.Decode[projectnetwork.ProjectNetwork](row)
+		if err != nil {
+			return err
+		}
+		m.putProject(row.Key.Namespace, obj, n, touched)
+	case object.KindDockerNetwork:
+		obj, err := object.Decode[projectnetwork.DockerNetwork](row)
+		if err != nil {
+			return err
+		}
+		m.putDockerNetwork(row.Key.Name, obj, n)
 	case object.KindResolvedNetworkPolicy:
 		obj, err := object.Decode[object.ResolvedNetworkPolicy](row)
 		if err != nil {
@@ -221,6 +240,31 @@ func (m *model) put(row *state.Row, n *modelDiff, touched map[state.Key]bool) er
 		m.policies[row.Key] = obj
 		n.policies[row.Key.Namespace] = true
 	}
+	return nil
+}
+
+func (m *model) putService(key state.Key, obj *corev1.Service, n *modelDiff, touched map[state.Key]bool) error {
+	next := &service{Service: obj, ipv6Only: ipv6OnlyPorts(obj)}
+	if networking.AllPorts(obj) {
+		var err error
+		if next.networks, err = networking.Memberships(obj); err != nil {
+			return err
+		}
+		next.ipv6, _ = composenet.ParseBindings(obj.Annotations[composenet.AnnotationIPv6Ports]) // an invalid list opens nothing
+	}
+
+	if old := m.services[key]; old != nil {
+		next.frontends = old.frontends
+		next.slices = old.slices
+	} else {
+		next.frontends = m.deletedFrontends[key]
+		delete(m.deletedFrontends, key)
+	}
+
+	m.services[key] = next
+	m.collectSlices(key)
+	touched[key] = true
+	n.openPorts = n.openPorts || m.projects[key.Namespace] != nil
 	return nil
 }
 
@@ -236,6 +280,7 @@ func (m *model) remove(key state.Key, n *modelDiff, touched map[state.Key]bool) 
 		if old := m.services[key]; old != nil {
 			m.deletedFrontends[key] = old.frontends
 			delete(m.services, key)
+			n.openPorts = n.openPorts || m.projects[key.Namespace] != nil
 			touched[key] = true
 		}
 	case object.KindEndpointSlice:
@@ -248,6 +293,10 @@ func (m *model) remove(key state.Key, n *modelDiff, touched map[state.Key]bool) 
 		delete(m.closures, key.Namespace)
 	case object.KindDockerProject:
 		m.withhold(key.Namespace, false, touched)
+	case object.KindProjectNetwork:
+		m.putProject(key.Namespace, nil, n, touched)
+	case object.KindDockerNetwork:
+		m.putDockerNetwork(key.Name, nil, n)
 	case object.KindResolvedNetworkPolicy:
 		if m.policies[key] != nil {
 			delete(m.policies, key)

@@ -14,6 +14,7 @@ func (t *DataPlane) setOverlay(ctx context.Context) {
 	cfg := overlay.Config{
 		Mode: t.cfg.Mode, Pods: t.cfg.Ranges.Pods(), Services: t.cfg.Ranges.Services(), Network: t.cfg.Network, Port: object.TunnelPort,
 		Resolver: Resolver, Router: routernet.LocalAddr, Self: overlay.Peer{Name: t.cfg.Node, Addr: t.cfg.Address},
+		Local: append(t.model.gatewayAddrs(), RelayAddr.Addr()),
 	}
 	for name, n := range t.model.nodes {
 		switch {

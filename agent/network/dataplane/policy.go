@@ -12,43 +12,86 @@ import (
 	"k8s.io/apimachinery/pkg/labels"
 
 	"github.com/skein-dev/skein/agent/object"
+	"github.com/skein-dev/skein/agent/object/networking"
 	"github.com/skein-dev/skein/consensus/state"
 	"github.com/skein-dev/skein/runtime/loadbalancer"
 )
 
 // policy computes the ingress and egress rules of the local Pods. Pods share a class if the same
-// policies select them and they have the same named ports.
+// policies select them and they have the same named ports. The caller holds mu.
 func (t *DataPlane) policy() loadbalancer.Policy {
 	out := loadbalancer.Policy{Ingress: map[netip.Addr]loadbalancer.Class{}, Egress: map[netip.Addr]loadbalancer.Class{}}
-	if len(t.model.policies) == 0 {
+	if !t.model.hasPolicies() {
+		t.applied = out
 		return out
 	}
-	keys := slices.SortedFunc(maps.Keys(t.model.policies), state.Key.Compare)
+
+	byNamespace := map[string][]*object.ResolvedNetworkPolicy{}
+	for _, key := range slices.SortedFunc(maps.Keys(t.model.policies), state.Key.Compare) {
+		byNamespace[key.Namespace] = append(byNamespace[key.Namespace], t.model.policies[key])
+	}
+
+	projects := t.projectRules()
 	classes := map[string]loadbalancer.Class{}
 	for _, l := range t.localPods {
-		var ingress, egress []*object.ResolvedNetworkPolicy
-		for _, key := range keys {
-			s := t.model.policies[key]
-			if key.Namespace != l.namespace || !selectorMatches(&s.Spec.PodSelector, l.labels) {
-				continue
-			}
-			if s.Spec.Ingress != nil {
-				ingress = append(ingress, s)
-			}
-			if s.Spec.Egress != nil && !s.Spec.Limit {
-				egress = append(egress, s)
-			}
-		}
-		if len(ingress) > 0 {
-			out.Ingress[l.Addr] = t.model.policyClass(classes, l, ingress, func(s *object.ResolvedNetworkPolicy) []object.ResolvedRule { return *s.Spec.Ingress }, "in")
-		}
+		ingress, egress := selecting(byNamespace[l.namespace], l)
+		t.addIngress(&out, projects, classes, l, ingress)
+
 		if limit := t.model.policies[object.EgressLimitKey(l.namespace)]; limit != nil {
 			out.Egress[l.Addr] = t.model.limitedClass(classes, l, egress, limit)
 		} else if len(egress) > 0 {
-			out.Egress[l.Addr] = t.model.policyClass(classes, l, egress, func(s *object.ResolvedNetworkPolicy) []object.ResolvedRule { return *s.Spec.Egress }, "out")
+			out.Egress[l.Addr] = t.model.policyClass(classes, l, egress, egressRules, "out")
 		}
 	}
+	t.applied = out
 	return out
+}
+
+func (m *model) hasPolicies() bool { return len(m.policies)+len(m.projects) > 0 }
+
+// selecting returns the policies that restrict each direction of a Pod's traffic.
+func selecting(policies []*object.ResolvedNetworkPolicy, l localPod) (ingress, egress []*object.ResolvedNetworkPolicy) {
+	for _, p := range policies {
+		if !selectorMatches(&p.Spec.PodSelector, l.labels) {
+			continue
+		}
+		if p.Spec.Ingress != nil {
+			ingress = append(ingress, p)
+		}
+		if p.Spec.Egress != nil && !p.Spec.Limit {
+			egress = append(egress, p)
+		}
+	}
+	return ingress, egress
+}
+
+func ingressRules(p *object.ResolvedNetworkPolicy) []object.ResolvedRule { return *p.Spec.Ingress }
+
+func egressRules(p *object.ResolvedNetworkPolicy) []object.ResolvedRule { return *p.Spec.Egress }
+
+// addIngress adds what a Pod admits, given the ingress policies that select it.
+func (t *DataPlane) addIngress(out *loadbalancer.Policy, projects *projectRules, classes map[string]loadbalancer.Class, l localPod, policies []*object.ResolvedNetworkPolicy) {
+	project := t.model.projectOf(l)
+	if project != nil && project.Spec.Isolated {
+		policies = slices.DeleteFunc(policies, func(p *object.ResolvedNetworkPolicy) bool { return p.Spec.InProject == networking.PrecedesIsolation })
+	}
+
+	var own loadbalancer.Class
+	if len(policies) > 0 {
+		own = t.model.policyClass(classes, l, policies, ingressRules, "in")
+	}
+
+	replaces := func(p *object.ResolvedNetworkPolicy) bool { return p.Spec.InProject != networking.AddsToProject }
+	switch {
+	case project != nil && !slices.ContainsFunc(policies, replaces):
+		out.Ingress[l.Addr] = projects.class(l, own)
+		out.Watched = append(out.Watched, l.Addr)
+		if !project.Spec.Isolated {
+			out.Lenient = append(out.Lenient, l.Addr)
+		}
+	case len(policies) > 0:
+		out.Ingress[l.Addr] = own
+	}
 }
 
 func selectorMatches(sel *metav1.LabelSelector, set map[string]string) bool {
@@ -100,7 +143,7 @@ func (m *model) convertRule(r object.ResolvedRule, l localPod) []loadbalancer.Ru
 		}
 	}
 	if r.All {
-		rule.Nets = []netip.Prefix{netip.MustParsePrefix("0.0.0.0/0")}
+		rule.Nets = anywhere
 	}
 	for _, p := range r.Ports {
 		protocol := toProtocol(corev1.Protocol(p.Protocol))

@@ -40,9 +40,6 @@ func (t *DataPlane) CheckHostPorts(pod *corev1.Pod) error {
 		if owner := t.serviceAt(f); owner != "" {
 			return fmt.Errorf("port %d/%s is used by Service %s on every node: choose another hostPort, or delete the Service", f.Port, f.Protocol, owner)
 		}
-		if t.proxiesFor(pod.Namespace, f) {
-			continue
-		}
 		owner, err := t.listener(f)
 		if err != nil {
 			return err

@@ -8,6 +8,7 @@ import (
 	discoveryv1 "k8s.io/api/discovery/v1"
 
 	"github.com/skein-dev/skein/agent/object/networking"
+	"github.com/skein-dev/skein/agent/object/release"
 	"github.com/skein-dev/skein/runtime/dns"
 	"github.com/skein-dev/skein/runtime/loadbalancer"
 )
@@ -54,8 +55,10 @@ func (t *DataPlane) frontends(s *service) map[loadbalancer.Frontend]loadbalancer
 		if !headless {
 			t.addExternalFrontends(out, s, p, svc, local)
 		}
-		if nodeFrontend := (loadbalancer.Frontend{Protocol: protocol, Port: uint16(p.NodePort)}); p.NodePort > 0 && !t.isAgentPort(nodeFrontend) {
+		if nodeFrontend := (loadbalancer.Frontend{Protocol: protocol, Port: uint16(p.NodePort)}); p.NodePort > 0 && !t.isAgentPort(nodeFrontend) && !t.model.isGuarded(s, hostFrontend(p)) {
 			external := svc
+			external.External = release.InProject(s.Namespace, s.Labels) // as with its other published ports
+			external.Relayed = t.model.relaysFor(s.Namespace)
 			if networking.Balanced(s.Service) { // a third-party load balancer would connect from its own addresses
 				external.Sources = networking.SourceRanges(s.Service)
 			}

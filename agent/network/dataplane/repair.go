@@ -62,6 +62,9 @@ func (t *DataPlane) repairLoop(ctx context.Context, tableChanged, overlayChanged
 				t.change(ctx, &loadbalancer.Change{Tunneled: &tunnels}, nil)
 			}
 			t.updateTopology()
+			if t.tableErr == nil {
+				t.updateRelay() // the format may have changed
+			}
 		}
 		t.mu.Unlock()
 		if checkTable {

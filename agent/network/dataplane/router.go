@@ -158,9 +158,7 @@ func (t *DataPlane) awaitRouter(pod *corev1.Pod) error {
 		if err != nil {
 			return err
 		}
-		// The listener may instead be the agent's loopback proxy for a Service. That proxy never
-		// releases its port, so there is nothing to wait for.
-		if listens && t.serviceAt(loadbalancer.Frontend{Protocol: loadbalancer.TCP, Port: port}) == "" {
+		if listens {
 			return fmt.Errorf("waiting for the router to release port %d/TCP on this node", port)
 		}
 	}

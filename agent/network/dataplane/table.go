@@ -9,6 +9,7 @@ import (
 	"github.com/skein-dev/skein/consensus/state"
 	"github.com/skein-dev/skein/runtime/dns"
 	"github.com/skein-dev/skein/runtime/loadbalancer"
+	"github.com/skein-dev/skein/runtime/network"
 	"github.com/skein-dev/skein/runtime/overlay"
 )
 
@@ -41,7 +42,7 @@ func (t *DataPlane) writeTable(ctx context.Context) bool {
 	return true
 }
 
-// setTable computes and writes the table, the DNS records and the loopback ports.
+// setTable computes and writes the table, the DNS records and the relay's ports.
 func (t *DataPlane) setTable(ctx context.Context) error {
 	maps.DeleteFunc(t.demands, func(key state.Key, _ *demand) bool { return t.model.services[key] == nil })
 	t.peers = t.returnPeers()
@@ -50,6 +51,11 @@ func (t *DataPlane) setTable(ctx context.Context) error {
 		Pods: t.cfg.Ranges.Pods(), Services: t.cfg.Ranges.Services(), Resolver: Resolver, ResolverPort: ResolverPort, Tunnel: object.TunnelPort, TunnelID: t.cfg.Network, TunnelLink: overlay.VXLANLink, Tunneled: t.tunnels,
 		EncryptedLink: t.encryptedLink(), Nodes: t.model.addresses(), LocalPods: t.pods(), Policy: t.policy(), Peers: t.peers, Floating: t.model.floating(), Frontends: map[loadbalancer.Frontend]loadbalancer.Service{},
 		Aliases: t.aliases(), Router: routernet.LocalAddr, RouterSource: t.model.routerSource(), AgentPort: t.cfg.Port, AgentFloating: t.model.apiFloating(),
+	}
+	cfg.Subnets = t.subnets(cfg.Aliases)
+	cfg.PublishedOnly = t.cfg.Mode != overlay.Direct
+	if t.cfg.Relay != nil {
+		cfg.Relay = loadbalancer.Relay{User: network.RelayUser(), Held: RelayAddr}
 	}
 	t.routerFrontends = t.model.routerFrontends()
 	maps.Copy(cfg.Frontends, t.routerFrontends)
@@ -70,8 +76,11 @@ func (t *DataPlane) setTable(ctx context.Context) error {
 	t.cfg.Names.Set(names)
 	t.cfg.Names.SetClients(t.dnsClients())
 	cfg.Closures = t.syncClosures()
-	t.loopback.update(&loadbalancer.Change{Put: cfg.Frontends, Closures: &cfg.Closures}, t.cfg.Address)
-	return t.cfg.Table.Set(ctx, cfg)
+	if err := t.cfg.Table.Set(ctx, cfg); err != nil {
+		return err
+	}
+	t.updateRelay()
+	return nil
 }
 
 // change recomputes the given Services, adds the differences to change and applies it.
@@ -82,9 +91,8 @@ func (t *DataPlane) change(ctx context.Context, change *loadbalancer.Change, ser
 	if change.Put == nil {
 		change.Put = map[loadbalancer.Frontend]loadbalancer.Service{}
 	}
-	if t.affectsAliases(services) {
-		aliases := t.aliases()
-		change.Aliases = &aliases
+	if change.Aliases == nil && t.affectsAliases(services) {
+		t.setAliases(change)
 	}
 	for _, key := range services {
 		s := t.model.services[key]
@@ -119,7 +127,7 @@ func (t *DataPlane) change(ctx context.Context, change *loadbalancer.Change, ser
 	if len(put)+len(deleted) > 0 {
 		t.cfg.Names.Apply(put, deleted)
 	}
-	if len(change.Put)+len(change.Delete) == 0 && change.Nodes == nil && change.Tunneled == nil && change.LocalPods == nil && change.Policy == nil && change.Peers == nil && change.Floating == nil && !t.hasClosures() {
+	if len(change.Put)+len(change.Delete) == 0 && change.Nodes == nil && change.Tunneled == nil && change.LocalPods == nil && change.Policy == nil && change.Peers == nil && change.Floating == nil && change.Aliases == nil && !t.hasClosures() {
 		return
 	}
 	if err := t.apply(ctx, change); err != nil && ctx.Err() == nil {
@@ -127,16 +135,17 @@ func (t *DataPlane) change(ctx context.Context, change *loadbalancer.Change, ser
 	}
 }
 
-// apply writes a change to the table, and to the loopback proxy for ports that the table cannot
-// handle.
+// apply writes a change to the table, and updates the relay.
 func (t *DataPlane) apply(ctx context.Context, change *loadbalancer.Change) error {
 	if t.hasClosures() {
 		change.Closures = new(t.syncClosures())
 	}
-	t.loopback.update(change, t.cfg.Address)
 
 	err := t.cfg.Table.Apply(ctx, *change)
-	if err != nil && t.tableErr == nil {
+	switch {
+	case err == nil:
+		t.updateRelay()
+	case t.tableErr == nil:
 		t.tableErr = err
 		t.tableFailed.Notify()
 	}

@@ -36,7 +36,7 @@ func NewAccess(namespace string, policies []*object.ResolvedNetworkPolicy, range
 	a := Access{ranges: ranges}
 	restricted := false
 	for _, p := range policies {
-		if p.Namespace == namespace && p.Spec.Ingress != nil {
+		if p.Namespace == namespace && p.Spec.Ingress != nil && p.Spec.InProject != networking.AddsToProject {
 			a.ingress = append(a.ingress, p)
 		}
 		if p.Spec.Egress == nil || p.Namespace != namespace && p.Namespace != ingress.SystemNamespace {

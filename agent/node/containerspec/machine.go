@@ -16,6 +16,8 @@ type Machine struct {
 	Missing []corev1.NodeCondition
 	// Addresses returns the host's current additional addresses. It may be nil.
 	Addresses func() []corev1.NodeAddress
+	// Conditions returns further conditions. It may be nil.
+	Conditions func() []corev1.NodeCondition
 	// AddVolumeSupport adds to a status which volumes the host can hold now. It may be nil.
 	AddVolumeSupport func(*corev1.NodeStatus)
 }

@@ -50,3 +50,10 @@ func nodeHealth(node *corev1.Node, _ func() []*corev1.Pod) kind.Health {
 	}
 	return out
 }
+
+// NodePortsDegraded is true while a node does not serve all published ports as it should. Its message has a line
+// for each cause.
+const NodePortsDegraded corev1.NodeConditionType = "PortsDegraded"
+
+// ReasonNoIPv6 is the reason of NodePortsDegraded if the only cause is that the host has no IPv6.
+const ReasonNoIPv6 = "NoIPv6"

@@ -167,7 +167,20 @@ type ResolvedNetworkPolicySpec struct {
 	Isolated map[string]map[string]int32 `json:"isolated,omitempty"`
 	// Limit makes Egress an upper bound for the other policies, instead of an addition to them.
 	Limit bool `json:"limit,omitempty"`
+	// InProject relates Ingress to what a project admits. If it is empty, Ingress replaces that.
+	InProject ProjectRole `json:"inProject,omitempty"`
 }
+
+// A ProjectRole is the effect of a policy's ingress rules on the Pods of a project with a ProjectNetwork.
+type ProjectRole string
+
+const (
+	// AddsToProject admits further clients.
+	AddsToProject ProjectRole = "Adds"
+	// PrecedesIsolation marks a policy by which the Compose converter has separated a project's networks
+	// without a ProjectNetwork. An undo can bring it back, and it has no effect on an isolated project.
+	PrecedesIsolation ProjectRole = "PrecedesIsolation"
+)
 
 // A ResolvedRule allows traffic from or to its peers on its ports.
 type ResolvedRule struct {

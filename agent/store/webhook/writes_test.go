@@ -348,7 +348,7 @@ var withoutRow = map[string]string{
 		UsageHistory Status Doctor PredictFailover CheckSurvival ListRouters CheckSites RouterLogs Logs ListVolumes SaveVolume VerifyBackup GetBackupProgress GetRestoreProgress ListBackups ListImages ListTokens
 		AuditLog SaveSnapshot ReadSnapshot UploadFiles CheckFiles ExportCluster ExportClusterBlocks ExportImage GetBackupSecret ListBackupSchedules
 		ListNotifications ListZones TestNotificationTarget RemoveRemains ListHosts GetOperation GetFillProgress UploadPackage ListReleases AwaitUndo WatchRelease
-		PlanPathMove ListUnknownVolumes ListShownWarnings`,
+		PlanPathMove ListUnknownVolumes ListShownWarnings GetProjectNetwork ListForeignClients ExplainVisitor`,
 	"it is for administrators, and returns a claim that was admitted before": "AdoptVolume",
 	"TestWebhooksGuardStreams covers them":                                   "Exec CopyIn CopyOut Attach PortForward",
 	"TestWebhooksAdmitEphemeralContainers covers it":                         "Debug",

@@ -2,6 +2,7 @@ package describe
 
 import (
 	"fmt"
+	"net/netip"
 	"net/url"
 	"slices"
 	"strings"
@@ -22,7 +23,7 @@ func NewExplainCommand(s *cmdutil.Session) *cli.Command {
 		Name:      "explain",
 		Category:  cmdutil.GroupInspect,
 		Usage:     "explain the state of an object or URL, or document a kind's fields",
-		ArgsUsage: "KIND/NAME… | URL… | KIND[.FIELD…]",
+		ArgsUsage: "KIND/NAME… | URL… | ADDRESS | KIND[.FIELD…]",
 		UsageText: `skein explain pod/web-1            placement, delays, restarts and moves
 skein explain deploy/web           why a rollout stalled or was rolled back
 skein explain svc/web              why a Service does not respond
@@ -30,6 +31,7 @@ skein explain https://example.com  why a site does not work
 skein explain ingress/web          the same for each host of an Ingress
 skein explain pvc/data             why it is unbound, or where replicas are
 skein explain node/n2              why it is not ready or gets no Pods
+skein explain 250.17.3.9           which IPv6 visitor is behind it
 skein explain deploy/web -o json   machine-readable output
 skein explain pod.spec.containers  field documentation and support`,
 		Description: "Covers Pods, workloads, Services, claims, autoscalers, nodes and custom objects, with the " +
@@ -55,6 +57,9 @@ func runExplain(s *cmdutil.Session, c *cli.Context) error {
 	}
 	if strings.Contains(c.Args().First(), "://") {
 		return explainURLs(s, c)
+	}
+	if addr, err := netip.ParseAddr(c.Args().First()); err == nil && c.NArg() == 1 {
+		return explainVisitor(s, c, addr)
 	}
 	if arg := c.Args().First(); looksLikeHost(arg) && !startsWithCustomKind(s, c, arg) {
 		kind, _, _ := strings.Cut(arg, ".")

@@ -7,11 +7,12 @@
 package skeinv1
 
 import (
-	protoreflect "google.golang.org/protobuf/reflect/protoreflect"
-	protoimpl "google.golang.org/protobuf/runtime/protoimpl"
 	reflect "reflect"
 	sync "sync"
 	unsafe "unsafe"
+
+	protoreflect "google.golang.org/protobuf/reflect/protoreflect"
+	protoimpl "google.golang.org/protobuf/runtime/protoimpl"
 )
 
 const (
@@ -289,6 +290,102 @@ func (x *ForeignClient) GetPort() int32 {
 	return 0
 }
 
+type ExplainVisitorRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Address       string                 `protobuf:"bytes,1,opt,name=address,proto3" json:"address,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ExplainVisitorRequest) Reset() {
+	*x = ExplainVisitorRequest{}
+	mi := &file_skein_v1_projectnetwork_proto_msgTypes[5]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ExplainVisitorRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ExplainVisitorRequest) ProtoMessage() {}
+
+func (x *ExplainVisitorRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_skein_v1_projectnetwork_proto_msgTypes[5]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ExplainVisitorRequest.ProtoReflect.Descriptor instead.
+func (*ExplainVisitorRequest) Descriptor() ([]byte, []int) {
+	return file_skein_v1_projectnetwork_proto_rawDescGZIP(), []int{5}
+}
+
+func (x *ExplainVisitorRequest) GetAddress() string {
+	if x != nil {
+		return x.Address
+	}
+	return ""
+}
+
+type ExplainVisitorResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Networks      []string               `protobuf:"bytes,1,rep,name=networks,proto3" json:"networks,omitempty"`
+	SilentNodes   []string               `protobuf:"bytes,2,rep,name=silent_nodes,json=silentNodes,proto3" json:"silent_nodes,omitempty"` // those that did not answer
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ExplainVisitorResponse) Reset() {
+	*x = ExplainVisitorResponse{}
+	mi := &file_skein_v1_projectnetwork_proto_msgTypes[6]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ExplainVisitorResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ExplainVisitorResponse) ProtoMessage() {}
+
+func (x *ExplainVisitorResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_skein_v1_projectnetwork_proto_msgTypes[6]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ExplainVisitorResponse.ProtoReflect.Descriptor instead.
+func (*ExplainVisitorResponse) Descriptor() ([]byte, []int) {
+	return file_skein_v1_projectnetwork_proto_rawDescGZIP(), []int{6}
+}
+
+func (x *ExplainVisitorResponse) GetNetworks() []string {
+	if x != nil {
+		return x.Networks
+	}
+	return nil
+}
+
+func (x *ExplainVisitorResponse) GetSilentNodes() []string {
+	if x != nil {
+		return x.SilentNodes
+	}
+	return nil
+}
+
 type ForeignConnection struct {
 	state           protoimpl.MessageState `protogen:"open.v1"`
 	Namespace       string                 `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"` // of the server
@@ -305,7 +402,7 @@ type ForeignConnection struct {
 
 func (x *ForeignConnection) Reset() {
 	*x = ForeignConnection{}
-	mi := &file_skein_v1_projectnetwork_proto_msgTypes[5]
+	mi := &file_skein_v1_projectnetwork_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -317,7 +414,7 @@ func (x *ForeignConnection) String() string {
 func (*ForeignConnection) ProtoMessage() {}
 
 func (x *ForeignConnection) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_projectnetwork_proto_msgTypes[5]
+	mi := &file_skein_v1_projectnetwork_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -330,7 +427,7 @@ func (x *ForeignConnection) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ForeignConnection.ProtoReflect.Descriptor instead.
 func (*ForeignConnection) Descriptor() ([]byte, []int) {
-	return file_skein_v1_projectnetwork_proto_rawDescGZIP(), []int{5}
+	return file_skein_v1_projectnetwork_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *ForeignConnection) GetNamespace() string {
@@ -398,7 +495,7 @@ type CollectForeignConnectionsRequest struct {
 
 func (x *CollectForeignConnectionsRequest) Reset() {
 	*x = CollectForeignConnectionsRequest{}
-	mi := &file_skein_v1_projectnetwork_proto_msgTypes[6]
+	mi := &file_skein_v1_projectnetwork_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -410,7 +507,7 @@ func (x *CollectForeignConnectionsRequest) String() string {
 func (*CollectForeignConnectionsRequest) ProtoMessage() {}
 
 func (x *CollectForeignConnectionsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_projectnetwork_proto_msgTypes[6]
+	mi := &file_skein_v1_projectnetwork_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -423,7 +520,7 @@ func (x *CollectForeignConnectionsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CollectForeignConnectionsRequest.ProtoReflect.Descriptor instead.
 func (*CollectForeignConnectionsRequest) Descriptor() ([]byte, []int) {
-	return file_skein_v1_projectnetwork_proto_rawDescGZIP(), []int{6}
+	return file_skein_v1_projectnetwork_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *CollectForeignConnectionsRequest) GetNamespace() string {
@@ -442,7 +539,7 @@ type CollectForeignConnectionsResponse struct {
 
 func (x *CollectForeignConnectionsResponse) Reset() {
 	*x = CollectForeignConnectionsResponse{}
-	mi := &file_skein_v1_projectnetwork_proto_msgTypes[7]
+	mi := &file_skein_v1_projectnetwork_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -454,7 +551,7 @@ func (x *CollectForeignConnectionsResponse) String() string {
 func (*CollectForeignConnectionsResponse) ProtoMessage() {}
 
 func (x *CollectForeignConnectionsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_projectnetwork_proto_msgTypes[7]
+	mi := &file_skein_v1_projectnetwork_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -467,7 +564,7 @@ func (x *CollectForeignConnectionsResponse) ProtoReflect() protoreflect.Message 
 
 // Deprecated: Use CollectForeignConnectionsResponse.ProtoReflect.Descriptor instead.
 func (*CollectForeignConnectionsResponse) Descriptor() ([]byte, []int) {
-	return file_skein_v1_projectnetwork_proto_rawDescGZIP(), []int{7}
+	return file_skein_v1_projectnetwork_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *CollectForeignConnectionsResponse) GetConnections() []*ForeignConnection {
@@ -486,7 +583,7 @@ type LookUpVisitorRequest struct {
 
 func (x *LookUpVisitorRequest) Reset() {
 	*x = LookUpVisitorRequest{}
-	mi := &file_skein_v1_projectnetwork_proto_msgTypes[8]
+	mi := &file_skein_v1_projectnetwork_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -498,7 +595,7 @@ func (x *LookUpVisitorRequest) String() string {
 func (*LookUpVisitorRequest) ProtoMessage() {}
 
 func (x *LookUpVisitorRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_projectnetwork_proto_msgTypes[8]
+	mi := &file_skein_v1_projectnetwork_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -511,7 +608,7 @@ func (x *LookUpVisitorRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LookUpVisitorRequest.ProtoReflect.Descriptor instead.
 func (*LookUpVisitorRequest) Descriptor() ([]byte, []int) {
-	return file_skein_v1_projectnetwork_proto_rawDescGZIP(), []int{8}
+	return file_skein_v1_projectnetwork_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *LookUpVisitorRequest) GetAddress() string {
@@ -530,7 +627,7 @@ type LookUpVisitorResponse struct {
 
 func (x *LookUpVisitorResponse) Reset() {
 	*x = LookUpVisitorResponse{}
-	mi := &file_skein_v1_projectnetwork_proto_msgTypes[9]
+	mi := &file_skein_v1_projectnetwork_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -542,7 +639,7 @@ func (x *LookUpVisitorResponse) String() string {
 func (*LookUpVisitorResponse) ProtoMessage() {}
 
 func (x *LookUpVisitorResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_projectnetwork_proto_msgTypes[9]
+	mi := &file_skein_v1_projectnetwork_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -555,7 +652,7 @@ func (x *LookUpVisitorResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LookUpVisitorResponse.ProtoReflect.Descriptor instead.
 func (*LookUpVisitorResponse) Descriptor() ([]byte, []int) {
-	return file_skein_v1_projectnetwork_proto_rawDescGZIP(), []int{9}
+	return file_skein_v1_projectnetwork_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *LookUpVisitorResponse) GetNetworks() []string {
@@ -574,7 +671,7 @@ type ReportForeignConnectionsRequest struct {
 
 func (x *ReportForeignConnectionsRequest) Reset() {
 	*x = ReportForeignConnectionsRequest{}
-	mi := &file_skein_v1_projectnetwork_proto_msgTypes[10]
+	mi := &file_skein_v1_projectnetwork_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -586,7 +683,7 @@ func (x *ReportForeignConnectionsRequest) String() string {
 func (*ReportForeignConnectionsRequest) ProtoMessage() {}
 
 func (x *ReportForeignConnectionsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_projectnetwork_proto_msgTypes[10]
+	mi := &file_skein_v1_projectnetwork_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -599,7 +696,7 @@ func (x *ReportForeignConnectionsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportForeignConnectionsRequest.ProtoReflect.Descriptor instead.
 func (*ReportForeignConnectionsRequest) Descriptor() ([]byte, []int) {
-	return file_skein_v1_projectnetwork_proto_rawDescGZIP(), []int{10}
+	return file_skein_v1_projectnetwork_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *ReportForeignConnectionsRequest) GetConnections() []*ForeignConnection {
@@ -617,7 +714,7 @@ type ReportForeignConnectionsResponse struct {
 
 func (x *ReportForeignConnectionsResponse) Reset() {
 	*x = ReportForeignConnectionsResponse{}
-	mi := &file_skein_v1_projectnetwork_proto_msgTypes[11]
+	mi := &file_skein_v1_projectnetwork_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -629,7 +726,7 @@ func (x *ReportForeignConnectionsResponse) String() string {
 func (*ReportForeignConnectionsResponse) ProtoMessage() {}
 
 func (x *ReportForeignConnectionsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_projectnetwork_proto_msgTypes[11]
+	mi := &file_skein_v1_projectnetwork_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -642,7 +739,7 @@ func (x *ReportForeignConnectionsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportForeignConnectionsResponse.ProtoReflect.Descriptor instead.
 func (*ReportForeignConnectionsResponse) Descriptor() ([]byte, []int) {
-	return file_skein_v1_projectnetwork_proto_rawDescGZIP(), []int{11}
+	return file_skein_v1_projectnetwork_proto_rawDescGZIP(), []int{13}
 }
 
 var File_skein_v1_projectnetwork_proto protoreflect.FileDescriptor
@@ -665,7 +762,12 @@ const file_skein_v1_projectnetwork_proto_rawDesc = "" +
 	"\bnetworks\x18\x03 \x03(\tR\bnetworks\x12\x18\n" +
 	"\aservice\x18\x04 \x01(\tR\aservice\x12\x1a\n" +
 	"\bprotocol\x18\x05 \x01(\tR\bprotocol\x12\x12\n" +
-	"\x04port\x18\x06 \x01(\x05R\x04port\"\x88\x02\n" +
+	"\x04port\x18\x06 \x01(\x05R\x04port\"1\n" +
+	"\x15ExplainVisitorRequest\x12\x18\n" +
+	"\aaddress\x18\x01 \x01(\tR\aaddress\"W\n" +
+	"\x16ExplainVisitorResponse\x12\x1a\n" +
+	"\bnetworks\x18\x01 \x03(\tR\bnetworks\x12!\n" +
+	"\fsilent_nodes\x18\x02 \x03(\tR\vsilentNodes\"\x88\x02\n" +
 	"\x11ForeignConnection\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x18\n" +
 	"\aservice\x18\x02 \x01(\tR\aservice\x12\x1a\n" +
@@ -686,10 +788,11 @@ const file_skein_v1_projectnetwork_proto_rawDesc = "" +
 	"\bnetworks\x18\x01 \x03(\tR\bnetworks\"`\n" +
 	"\x1fReportForeignConnectionsRequest\x12=\n" +
 	"\vconnections\x18\x01 \x03(\v2\x1b.skein.v1.ForeignConnectionR\vconnections\"\"\n" +
-	" ReportForeignConnectionsResponse2\xd6\x01\n" +
+	" ReportForeignConnectionsResponse2\xab\x02\n" +
 	"\x15ProjectNetworkService\x12\\\n" +
 	"\x11GetProjectNetwork\x12\".skein.v1.GetProjectNetworkRequest\x1a#.skein.v1.GetProjectNetworkResponse\x12_\n" +
-	"\x12ListForeignClients\x12#.skein.v1.ListForeignClientsRequest\x1a$.skein.v1.ListForeignClientsResponse2\xd6\x02\n" +
+	"\x12ListForeignClients\x12#.skein.v1.ListForeignClientsRequest\x1a$.skein.v1.ListForeignClientsResponse\x12S\n" +
+	"\x0eExplainVisitor\x12\x1f.skein.v1.ExplainVisitorRequest\x1a .skein.v1.ExplainVisitorResponse2\xd6\x02\n" +
 	"\x19ProjectNetworkPeerService\x12t\n" +
 	"\x19CollectForeignConnections\x12*.skein.v1.CollectForeignConnectionsRequest\x1a+.skein.v1.CollectForeignConnectionsResponse\x12P\n" +
 	"\rLookUpVisitor\x12\x1e.skein.v1.LookUpVisitorRequest\x1a\x1f.skein.v1.LookUpVisitorResponse\x12q\n" +
@@ -708,37 +811,44 @@ func file_skein_v1_projectnetwork_proto_rawDescGZIP() []byte {
 	return file_skein_v1_projectnetwork_proto_rawDescData
 }
 
-var file_skein_v1_projectnetwork_proto_msgTypes = make([]protoimpl.MessageInfo, 12)
-var file_skein_v1_projectnetwork_proto_goTypes = []any{
-	(*GetProjectNetworkRequest)(nil),          // 0: skein.v1.GetProjectNetworkRequest
-	(*GetProjectNetworkResponse)(nil),         // 1: skein.v1.GetProjectNetworkResponse
-	(*ListForeignClientsRequest)(nil),         // 2: skein.v1.ListForeignClientsRequest
-	(*ListForeignClientsResponse)(nil),        // 3: skein.v1.ListForeignClientsResponse
-	(*ForeignClient)(nil),                     // 4: skein.v1.ForeignClient
-	(*ForeignConnection)(nil),                 // 5: skein.v1.ForeignConnection
-	(*CollectForeignConnectionsRequest)(nil),  // 6: skein.v1.CollectForeignConnectionsRequest
-	(*CollectForeignConnectionsResponse)(nil), // 7: skein.v1.CollectForeignConnectionsResponse
-	(*LookUpVisitorRequest)(nil),              // 8: skein.v1.LookUpVisitorRequest
-	(*LookUpVisitorResponse)(nil),             // 9: skein.v1.LookUpVisitorResponse
-	(*ReportForeignConnectionsRequest)(nil),   // 10: skein.v1.ReportForeignConnectionsRequest
-	(*ReportForeignConnectionsResponse)(nil),  // 11: skein.v1.ReportForeignConnectionsResponse
-}
+var (
+	file_skein_v1_projectnetwork_proto_msgTypes = make([]protoimpl.MessageInfo, 14)
+	file_skein_v1_projectnetwork_proto_goTypes  = []any{
+		(*GetProjectNetworkRequest)(nil),          // 0: skein.v1.GetProjectNetworkRequest
+		(*GetProjectNetworkResponse)(nil),         // 1: skein.v1.GetProjectNetworkResponse
+		(*ListForeignClientsRequest)(nil),         // 2: skein.v1.ListForeignClientsRequest
+		(*ListForeignClientsResponse)(nil),        // 3: skein.v1.ListForeignClientsResponse
+		(*ForeignClient)(nil),                     // 4: skein.v1.ForeignClient
+		(*ExplainVisitorRequest)(nil),             // 5: skein.v1.ExplainVisitorRequest
+		(*ExplainVisitorResponse)(nil),            // 6: skein.v1.ExplainVisitorResponse
+		(*ForeignConnection)(nil),                 // 7: skein.v1.ForeignConnection
+		(*CollectForeignConnectionsRequest)(nil),  // 8: skein.v1.CollectForeignConnectionsRequest
+		(*CollectForeignConnectionsResponse)(nil), // 9: skein.v1.CollectForeignConnectionsResponse
+		(*LookUpVisitorRequest)(nil),              // 10: skein.v1.LookUpVisitorRequest
+		(*LookUpVisitorResponse)(nil),             // 11: skein.v1.LookUpVisitorResponse
+		(*ReportForeignConnectionsRequest)(nil),   // 12: skein.v1.ReportForeignConnectionsRequest
+		(*ReportForeignConnectionsResponse)(nil),  // 13: skein.v1.ReportForeignConnectionsResponse
+	}
+)
+
 var file_skein_v1_projectnetwork_proto_depIdxs = []int32{
 	4,  // 0: skein.v1.ListForeignClientsResponse.clients:type_name -> skein.v1.ForeignClient
-	5,  // 1: skein.v1.CollectForeignConnectionsResponse.connections:type_name -> skein.v1.ForeignConnection
-	5,  // 2: skein.v1.ReportForeignConnectionsRequest.connections:type_name -> skein.v1.ForeignConnection
+	7,  // 1: skein.v1.CollectForeignConnectionsResponse.connections:type_name -> skein.v1.ForeignConnection
+	7,  // 2: skein.v1.ReportForeignConnectionsRequest.connections:type_name -> skein.v1.ForeignConnection
 	0,  // 3: skein.v1.ProjectNetworkService.GetProjectNetwork:input_type -> skein.v1.GetProjectNetworkRequest
 	2,  // 4: skein.v1.ProjectNetworkService.ListForeignClients:input_type -> skein.v1.ListForeignClientsRequest
-	6,  // 5: skein.v1.ProjectNetworkPeerService.CollectForeignConnections:input_type -> skein.v1.CollectForeignConnectionsRequest
-	8,  // 6: skein.v1.ProjectNetworkPeerService.LookUpVisitor:input_type -> skein.v1.LookUpVisitorRequest
-	10, // 7: skein.v1.ProjectNetworkPeerService.ReportForeignConnections:input_type -> skein.v1.ReportForeignConnectionsRequest
-	1,  // 8: skein.v1.ProjectNetworkService.GetProjectNetwork:output_type -> skein.v1.GetProjectNetworkResponse
-	3,  // 9: skein.v1.ProjectNetworkService.ListForeignClients:output_type -> skein.v1.ListForeignClientsResponse
-	7,  // 10: skein.v1.ProjectNetworkPeerService.CollectForeignConnections:output_type -> skein.v1.CollectForeignConnectionsResponse
-	9,  // 11: skein.v1.ProjectNetworkPeerService.LookUpVisitor:output_type -> skein.v1.LookUpVisitorResponse
-	11, // 12: skein.v1.ProjectNetworkPeerService.ReportForeignConnections:output_type -> skein.v1.ReportForeignConnectionsResponse
-	8,  // [8:13] is the sub-list for method output_type
-	3,  // [3:8] is the sub-list for method input_type
+	5,  // 5: skein.v1.ProjectNetworkService.ExplainVisitor:input_type -> skein.v1.ExplainVisitorRequest
+	8,  // 6: skein.v1.ProjectNetworkPeerService.CollectForeignConnections:input_type -> skein.v1.CollectForeignConnectionsRequest
+	10, // 7: skein.v1.ProjectNetworkPeerService.LookUpVisitor:input_type -> skein.v1.LookUpVisitorRequest
+	12, // 8: skein.v1.ProjectNetworkPeerService.ReportForeignConnections:input_type -> skein.v1.ReportForeignConnectionsRequest
+	1,  // 9: skein.v1.ProjectNetworkService.GetProjectNetwork:output_type -> skein.v1.GetProjectNetworkResponse
+	3,  // 10: skein.v1.ProjectNetworkService.ListForeignClients:output_type -> skein.v1.ListForeignClientsResponse
+	6,  // 11: skein.v1.ProjectNetworkService.ExplainVisitor:output_type -> skein.v1.ExplainVisitorResponse
+	9,  // 12: skein.v1.ProjectNetworkPeerService.CollectForeignConnections:output_type -> skein.v1.CollectForeignConnectionsResponse
+	11, // 13: skein.v1.ProjectNetworkPeerService.LookUpVisitor:output_type -> skein.v1.LookUpVisitorResponse
+	13, // 14: skein.v1.ProjectNetworkPeerService.ReportForeignConnections:output_type -> skein.v1.ReportForeignConnectionsResponse
+	9,  // [9:15] is the sub-list for method output_type
+	3,  // [3:9] is the sub-list for method input_type
 	3,  // [3:3] is the sub-list for extension type_name
 	3,  // [3:3] is the sub-list for extension extendee
 	0,  // [0:3] is the sub-list for field type_name
@@ -755,7 +865,7 @@ func file_skein_v1_projectnetwork_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_skein_v1_projectnetwork_proto_rawDesc), len(file_skein_v1_projectnetwork_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   12,
+			NumMessages:   14,
 			NumExtensions: 0,
 			NumServices:   2,
 		},

@@ -17,6 +17,7 @@ import (
 
 // A Table is an in-memory Service table.
 type Table struct {
+	denied  []loadbalancer.Denied
 	mu      sync.Mutex
 	cfg     loadbalancer.Config
 	flushes []Flush
@@ -89,6 +90,7 @@ func (t *Table) Apply(ctx context.Context, change loadbalancer.Change) error {
 	}
 	if change.Aliases != nil {
 		t.cfg.Aliases = *change.Aliases
+		t.cfg.Subnets = *change.Subnets
 	}
 	return ctx.Err()
 }

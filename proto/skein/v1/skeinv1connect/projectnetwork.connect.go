@@ -5,10 +5,11 @@
 package skeinv1connect
 
 import (
-	connect "connectrpc.com/connect/v2"
 	context "context"
-	v1 "github.com/skein-dev/skein/proto/skein/v1"
 	sync "sync"
+
+	connect "connectrpc.com/connect/v2"
+	v1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
 const (
@@ -33,6 +34,9 @@ const (
 	// ProjectNetworkServiceListForeignClientsProcedure is the procedure name of the
 	// ProjectNetworkService's ListForeignClients RPC.
 	ProjectNetworkServiceListForeignClientsProcedure = "/skein.v1.ProjectNetworkService/ListForeignClients"
+	// ProjectNetworkServiceExplainVisitorProcedure is the procedure name of the ProjectNetworkService's
+	// ExplainVisitor RPC.
+	ProjectNetworkServiceExplainVisitorProcedure = "/skein.v1.ProjectNetworkService/ExplainVisitor"
 	// ProjectNetworkPeerServiceCollectForeignConnectionsProcedure is the procedure name of the
 	// ProjectNetworkPeerService's CollectForeignConnections RPC.
 	ProjectNetworkPeerServiceCollectForeignConnectionsProcedure = "/skein.v1.ProjectNetworkPeerService/CollectForeignConnections"
@@ -59,6 +63,13 @@ var (
 			Procedure:  ProjectNetworkServiceListForeignClientsProcedure,
 		}
 	})
+	projectNetworkServiceExplainVisitorSpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     v1.File_skein_v1_projectnetwork_proto.Services().ByName("ProjectNetworkService").Methods().ByName("ExplainVisitor"),
+			Procedure:  ProjectNetworkServiceExplainVisitorProcedure,
+		}
+	})
 )
 
 // ProjectNetworkServiceClient is a client for the skein.v1.ProjectNetworkService service.
@@ -68,6 +79,8 @@ type ProjectNetworkServiceClient interface {
 	// ListForeignClients asks the nodes for the workloads that connect to a project without sharing a network
 	// with it. It omits those that a network or a NetworkPolicy has admitted since.
 	ListForeignClients(context.Context, *v1.ListForeignClientsRequest) (*v1.ListForeignClientsResponse, error)
+	// ExplainVisitor asks the nodes for the IPv6 networks for which they have recently used a stand-in address.
+	ExplainVisitor(context.Context, *v1.ExplainVisitorRequest) (*v1.ExplainVisitorResponse, error)
 }
 
 // NewProjectNetworkServiceClient constructs a client for the skein.v1.ProjectNetworkService
@@ -83,6 +96,8 @@ type ProjectNetworkServiceHandler interface {
 	// ListForeignClients asks the nodes for the workloads that connect to a project without sharing a network
 	// with it. It omits those that a network or a NetworkPolicy has admitted since.
 	ListForeignClients(context.Context, *v1.ListForeignClientsRequest) (*v1.ListForeignClientsResponse, error)
+	// ExplainVisitor asks the nodes for the IPv6 networks for which they have recently used a stand-in address.
+	ExplainVisitor(context.Context, *v1.ExplainVisitorRequest) (*v1.ExplainVisitorResponse, error)
 }
 
 // RegisterProjectNetworkServiceHandler registers svc as the skein.v1.ProjectNetworkService
@@ -92,6 +107,7 @@ func RegisterProjectNetworkServiceHandler(server *connect.Server, svc ProjectNet
 	server.Register(
 		connect.Method{Spec: projectNetworkServiceGetProjectNetworkSpec(), Handler: adapter.getProjectNetwork},
 		connect.Method{Spec: projectNetworkServiceListForeignClientsSpec(), Handler: adapter.listForeignClients},
+		connect.Method{Spec: projectNetworkServiceExplainVisitorSpec(), Handler: adapter.explainVisitor},
 	)
 }
 
@@ -104,6 +120,10 @@ func (UnimplementedProjectNetworkServiceHandler) GetProjectNetwork(context.Conte
 
 func (UnimplementedProjectNetworkServiceHandler) ListForeignClients(context.Context, *v1.ListForeignClientsRequest) (*v1.ListForeignClientsResponse, error) {
 	return nil, connect.NewError(connect.CodeUnimplemented, "skein.v1.ProjectNetworkService.ListForeignClients is not implemented")
+}
+
+func (UnimplementedProjectNetworkServiceHandler) ExplainVisitor(context.Context, *v1.ExplainVisitorRequest) (*v1.ExplainVisitorResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, "skein.v1.ProjectNetworkService.ExplainVisitor is not implemented")
 }
 
 type projectNetworkServiceClient struct {
@@ -121,6 +141,14 @@ func (c *projectNetworkServiceClient) GetProjectNetwork(ctx context.Context, req
 func (c *projectNetworkServiceClient) ListForeignClients(ctx context.Context, req *v1.ListForeignClientsRequest) (*v1.ListForeignClientsResponse, error) {
 	var res v1.ListForeignClientsResponse
 	if err := c.client.CallUnary(ctx, projectNetworkServiceListForeignClientsSpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+func (c *projectNetworkServiceClient) ExplainVisitor(ctx context.Context, req *v1.ExplainVisitorRequest) (*v1.ExplainVisitorResponse, error) {
+	var res v1.ExplainVisitorResponse
+	if err := c.client.CallUnary(ctx, projectNetworkServiceExplainVisitorSpec(), req, &res); err != nil {
 		return nil, err
 	}
 	return &res, nil
@@ -146,6 +174,18 @@ func (h projectNetworkServiceHandler) listForeignClients(ctx context.Context, _ 
 		return err
 	}
 	res, err := h.svc.ListForeignClients(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
+}
+
+func (h projectNetworkServiceHandler) explainVisitor(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req v1.ExplainVisitorRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.ExplainVisitor(ctx, &req)
 	if err != nil {
 		return err
 	}

@@ -1,0 +1,61 @@
+package dataplane
+
+import (
+	"fmt"
+	"strings"
+
+	corev1 "k8s.io/api/core/v1"
+
+	"github.com/skein-dev/skein/agent/object"
+	"github.com/skein-dev/skein/agent/object/core"
+	"github.com/skein-dev/skein/runtime/relay"
+)
+
+// maxCauses limits the lines of the condition.
+const maxCauses = 5
+
+// NodeConditions returns core.NodePortsDegraded, if it is true.
+func (t *DataPlane) NodeConditions() []corev1.NodeCondition {
+	causes, lacksIPv6 := t.relayFailures()
+	if t.hidesVisitors() {
+		causes = append(causes, fmt.Sprintf("visitors who pass between nodes appear to come from a private address, "+
+			"because the host's firewall drops port %d (TCP and UDP) from %s", object.TunnelPort, t.cfg.Ranges.Pods()))
+	}
+
+	c := corev1.NodeCondition{Type: core.NodePortsDegraded, Status: corev1.ConditionTrue}
+	switch {
+	case len(causes) > 0:
+		c.Reason = "PortTrouble"
+		c.Message = strings.Join(causes[:min(len(causes), maxCauses)], "\n")
+	case lacksIPv6:
+		c.Reason = core.ReasonNoIPv6
+		c.Message = "published ports answer only over IPv4, because " + relay.ReasonNoIPv6
+	default:
+		return nil
+	}
+	return []corev1.NodeCondition{c}
+}
+
+func (t *DataPlane) relayFailures() (causes []string, lacksIPv6 bool) {
+	if t.cfg.Relay == nil {
+		return nil, false
+	}
+	status, err := t.cfg.Relay.Status()
+	if err != nil {
+		return []string{"ports on 127.0.0.1 and on IPv6 addresses are closed: " + err.Error()}, false
+	}
+
+	if status.Refused > 0 {
+		causes = append(causes, fmt.Sprintf("%d connections were reset, because %d others were waiting for their services", status.Refused, relay.MaxWaiting))
+	}
+	for _, u := range status.Unbound {
+		switch {
+		case u.Reason == relay.ReasonNoIPv6:
+			lacksIPv6 = true
+		case u.Addr.Addr() == localhost && u.Target.Addr() != localhost: // a host program may keep such a port
+		default:
+			causes = append(causes, fmt.Sprintf("port %s is closed, because %s", u.Socket, u.Reason))
+		}
+	}
+	return causes, lacksIPv6
+}

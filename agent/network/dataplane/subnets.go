@@ -1,0 +1,162 @@
+package dataplane
+
+import (
+	"maps"
+	"net/netip"
+	"slices"
+
+	"github.com/skein-dev/skein/agent/object/projectnetwork"
+	"github.com/skein-dev/skein/internal/composenet"
+	"github.com/skein-dev/skein/runtime/loadbalancer"
+)
+
+// updateSubnets finds the subnets again, after a change of their records.
+func (m *model) updateSubnets() {
+	projects := slices.Collect(maps.Values(m.projects))
+	m.subnets = projectnetwork.Subnets(projects, slices.Collect(maps.Values(m.dockerNetworks)), m.isCopy)
+}
+
+func (m *model) scope(namespace, network string) projectnetwork.Scope {
+	return projectnetwork.ScopeOf(network, namespace, m.isCopy(namespace))
+}
+
+// subnetAddr returns the address of a service in the subnet of a network. It is invalid if there is none.
+func (m *model) subnetAddr(namespace, service, network string) netip.Addr {
+	p := m.projects[namespace]
+	if p == nil {
+		return netip.Addr{}
+	}
+
+	i := slices.IndexFunc(p.Status.Addresses, func(a composenet.Address) bool { return a.Network == network && a.Service == service })
+	if i < 0 {
+		return netip.Addr{}
+	}
+	return p.Status.Addresses[i].Address
+}
+
+// subnetAddrFor is like subnetAddr, for an observer in a namespace. The result is invalid unless that sees
+// the subnet.
+func (m *model) subnetAddrFor(observer, namespace, service, network string) netip.Addr {
+	if !m.projects[observer].UsesSubnets() || m.scope(observer, network) != m.scope(namespace, network) {
+		return netip.Addr{}
+	}
+	return m.subnetAddr(namespace, service, network)
+}
+
+// networkWithoutAddress returns a network on which a Pod's service still needs an address, or "".
+func (m *model) networkWithoutAddress(pod member) string {
+	if !m.projects[pod.namespace].UsesSubnets() {
+		return ""
+	}
+
+	for _, network := range pod.networks {
+		_, hasSubnet := m.subnets[m.scope(pod.namespace, network)]
+		if hasSubnet && !m.subnetAddr(pod.namespace, pod.service, network).IsValid() {
+			return network
+		}
+	}
+	return ""
+}
+
+// gatewayAddrs returns the addresses that the networks of this host's Docker engine have given it.
+func (m *model) gatewayAddrs() []netip.Addr {
+	var out []netip.Addr
+	for _, d := range m.dockerNetworks {
+		if d.Spec.Node == m.self && d.Spec.Subnet.IsValid() {
+			out = append(out, d.Spec.Gateway)
+		}
+	}
+	return out
+}
+
+// setAliases adds the addresses at which local Pods and the host see services to change. The caller holds mu.
+func (t *DataPlane) setAliases(change *loadbalancer.Change) {
+	aliases := t.aliases()
+	change.Aliases = &aliases
+	change.Subnets = new(t.subnets(aliases))
+}
+
+// subnets computes the translations that complete aliases. The caller holds mu.
+func (t *DataPlane) subnets(aliases []loadbalancer.Alias) loadbalancer.Subnets {
+	if len(t.model.subnets) == 0 {
+		return loadbalancer.Subnets{}
+	}
+
+	out := loadbalancer.Subnets{Host: t.model.hostAliases(), Sources: map[loadbalancer.Ends]netip.Addr{}, Gateways: map[netip.Addr]netip.Addr{}}
+	for _, a := range aliases {
+		for _, source := range a.Sources {
+			out.Sources[loadbalancer.Ends{Client: source, Server: a.Pod}] = a.Addr
+		}
+	}
+
+	roster := t.roster()
+	for _, l := range t.localPods {
+		if l.isMember() && t.model.projects[l.namespace].UsesSubnets() {
+			t.model.addGateways(&out, l.member())
+			t.model.addSources(&out, l.member(), roster)
+		}
+	}
+	return out
+}
+
+// hostAliases maps the addresses of services on the networks of this host's Docker engine to their cluster IPs.
+func (m *model) hostAliases() map[netip.Addr]netip.Addr {
+	out := map[netip.Addr]netip.Addr{}
+	for _, s := range m.services {
+		vip, err := netip.ParseAddr(s.Spec.ClusterIP)
+		if err != nil || m.withheld[s.Namespace] {
+			continue
+		}
+
+		for network := range s.networks {
+			addr := m.subnetAddrFor(s.Namespace, s.Namespace, s.Spec.Selector[labelService], network)
+			if addr.IsValid() && m.subnets[m.scope(s.Namespace, network)].Node == m.self {
+				out[addr] = vip
+			}
+		}
+	}
+	return out
+}
+
+// addGateways makes a local Pod and the host see each other as they did across Docker's bridge.
+func (m *model) addGateways(out *loadbalancer.Subnets, pod member) {
+	hostAddrs := m.gatewayAddrs()
+	for _, network := range slices.Backward(pod.networks) { // the first network takes precedence
+		subnet := m.subnets[m.scope(pod.namespace, network)]
+		own := m.subnetAddr(pod.namespace, pod.service, network)
+		if !own.IsValid() || !subnet.Gateway.IsValid() {
+			continue
+		}
+
+		out.Gateways[pod.addr] = subnet.Gateway
+		for _, host := range hostAddrs {
+			if host == subnet.Gateway || host == m.origin(pod.namespace).HostGateway {
+				out.Sources[loadbalancer.Ends{Client: pod.addr, Server: host}] = own
+			}
+		}
+	}
+}
+
+// addSources adds the addresses from which the other Pods on its networks connect to a local Pod.
+func (m *model) addSources(out *loadbalancer.Subnets, server member, r roster) {
+	for _, network := range server.networks {
+		for _, client := range r[network] {
+			// A client resolves a name on the first of its networks that has it.
+			first := slices.IndexFunc(client.networks, func(name string) bool { return slices.Contains(server.networks, name) })
+			if client.networks[first] != network {
+				continue
+			}
+
+			// Replicas identify each other by their own addresses.
+			isReplica := client.namespace == server.namespace && client.service == server.service && client.addr != server.addr
+			ends := loadbalancer.Ends{Client: client.addr, Server: server.addr}
+			addr := m.subnetAddrFor(server.namespace, client.namespace, client.service, network)
+			switch {
+			case addr.IsValid() && !isReplica:
+				out.Sources[ends] = addr
+			case !out.Sources[ends].IsValid() && client.addr != server.addr:
+				out.Sources[ends] = client.addr // and not the gateway
+			}
+		}
+	}
+}
