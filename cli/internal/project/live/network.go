@@ -40,9 +40,6 @@ func Network(ctx context.Context, cluster *client.Cluster, namespace string) (*c
 // storedNetwork returns all that a conversion needs of a project's network.
 func storedNetwork(ctx context.Context, opt *options.Options, cluster *client.Cluster, namespace string) (*compose.StoredNetwork, error) {
 	out, err := Network(ctx, cluster, namespace)
-	if client.IsUnimplemented(err) {
-		return nil, nil
-	}
 	if err != nil {
 		return nil, err
 	}

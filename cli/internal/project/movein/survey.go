@@ -108,9 +108,6 @@ func (h *host) noteSkipped(all, selected []*plan.Source) {
 // readCandidate loads, converts and checks the files of a project. Their errors become its problems.
 func (h *host) readCandidate(ctx context.Context, in *plan.Input, s *plan.Source) (*plan.Candidate, error) {
 	stored, err := live.Network(ctx, h.cluster, s.Namespace)
-	if client.IsUnimplemented(err) {
-		stored, err = &compose.StoredNetwork{}, nil
-	}
 	if err != nil {
 		return nil, err
 	}

@@ -55,7 +55,7 @@ func (c *Candidate) publishesOverIPv6() bool {
 
 // checkBindings refuses a project unless skein opens its ports on the same addresses as Docker has.
 func (p *Project) checkBindings(in *Input) {
-	if p.Interrupted(in.Node) || p.Manifest.Network == nil {
+	if p.Interrupted(in.Node) {
 		return
 	}
 
