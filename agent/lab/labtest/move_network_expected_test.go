@@ -65,22 +65,63 @@ var dockerTable = []row{
 	{withEgress, "neighbor visitor", "server"},
 }
 
-// differences lists the cells that skein changes on purpose. Two more differences have no cell:
-//
-//   - The replicas of a service have one address toward other services, because each address belongs to
-//     a service. expectClusterTable checks that.
-//   - A container's own interface has a Pod address, because the nodes route only those between them.
-//     expectClusterTable checks that it admits no further client.
+// differences lists the cells that skein changes on purpose. One more difference has no cell: the replicas
+// of a service have one address toward other services, because each address in a subnet belongs to a
+// service. expectClusterTable checks that.
 var differences = []row{
 	// A visitor must not pass for a client on the LAN, as it does behind docker-proxy.
 	{"visitor", "[h1]:8000 [h1]:8003 [h1]:8006", "stand-in"},
 
 	// Other machines reach only the ports of nodes.
 	{"neighbor", "db@shop_default:7000", closed},
+
+	// A container's own interface has a Pod address, because the nodes route only those between them. Its
+	// own name leads there.
+	{"torrent", "vpn", "cluster address"},
+	{"vpn", "vpn:7100", "cluster address"},
+
+	// No proxy hides a client that shares a network with its target. It keeps its address in that subnet.
+	{"proxy", "h1:8000", "fixed address"},
+	{"web", "h1:8000", "subnet of edge"},
+	{"api db web", "h1:8001", "subnet of shop_default"},
+	{"blog", "h1:8003", "subnet of blog_default"},
+	{"torrent vpn", "h1:8006", "subnet of blog_media"},
+
+	// The host has one address toward a service, whichever address it connects to: that of hostSeenAs.
+	{"h1", "db@vault", hostSeenAs["db"]},
+	{"h1", "h1:8000", hostSeenAs["proxy"]},
+	{"h1", "h1:8001", hostSeenAs["api"]},
+	{"h1", "h1:8003", hostSeenAs["blog"]},
+	{"h1", "h1:8006", hostSeenAs["vpn"]},
+}
+
+// hostSeenAs has the address with which each service sees the host in skein: the gateway of its first
+// network.
+var hostSeenAs = map[string]string{
+	"proxy":  "gateway of edge",
+	"web":    "gateway of shop_default",
+	"api":    "gateway of shop_default",
+	"db":     "gateway of shop_default",
+	"ledger": "gateway of vault",
+	"blog":   "gateway of blog_default",
+	"vpn":    "gateway of blog_media",
+	"admin":  "gateway of quiet",
+}
+
+// differencesDuringMove lists the cells between a group of projects that has moved and one that has not.
+var differencesDuringMove = []row{
+	// To Docker, the port of a moved project is outside the host, so it masquerades its containers.
+	{"proxy web api db", "h1:8003 h1:8006", "server"},
 }
 
 // differencesElsewhere lists the further changes once proxy, web, db and ledger have left h1.
 var differencesElsewhere = []row{
 	// A gateway's address exists only on the original node, where the host's programs are.
 	{"proxy web", "gateway@edge", closed},
+
+	// A port on 127.0.0.1 opens only on the node of its service.
+	{"h1", "127.0.0.1:8002", closed},
+
+	// The owner's rule admits only the LAN, and the other servers have public addresses.
+	{"proxy web db", "h1:8003", closed},
 }

@@ -145,8 +145,8 @@ func (s *networkServer) expectClusterTable(want table) {
 	want = maps.Clone(want)
 	targets := s.clusterTargets()
 	for _, t := range targets { // the host's answers show that these targets exist
-		want[cell{"h1", t.name, "tcp"}] = "cluster address"
-		want[cell{"h1", t.name, "udp"}] = "cluster address"
+		want[cell{"h1", t.name, "tcp"}] = hostSeenAs[t.server]
+		want[cell{"h1", t.name, "udp"}] = hostSeenAs[t.server]
 	}
 
 	sources := map[string]bool{}

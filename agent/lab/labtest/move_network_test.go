@@ -23,7 +23,7 @@ func TestMoveKeepsNetworkTable(t *testing.T) {
 
 	s.stage("the move", func() {
 		s.cluster("up", "--package", testPackages("current"), "h1")
-		s.neverMoreOpen(func() { s.run(0, moveInCommand) }, inDocker, inSkein)
+		s.neverMoreOpen(func() { s.run(0, moveInCommand) }, inDocker, inDocker.with(differencesDuringMove), inSkein)
 		s.expectInSkein(networkProjects...)
 		s.expectClusterTable(inSkein)
 	})
