@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"github.com/skein-dev/skein/cli/compose"
+	"github.com/skein-dev/skein/cli/internal/textutil"
 	"github.com/skein-dev/skein/internal/composenet"
 	"github.com/skein-dev/skein/internal/dockerengine"
 )
@@ -126,6 +127,48 @@ func (p *Project) checkNetworkName(in *Input, name string) {
 	}
 }
 
+// holdBackClients refuses the projects that share a network with a fixed address of one that cannot move. Such
+// an address usually has clients, which a move would cut off.
+func holdBackClients(in *Input, projects []*Project) {
+	isBlocked := func(p *Project) bool { return len(p.Problems) > 0 && !p.Interrupted(in.Node) }
+	queue := slices.DeleteFunc(slices.Clone(projects), func(p *Project) bool { return !isBlocked(p) })
+
+	for i := 0; i < len(queue); i++ {
+		for _, p := range projects {
+			if len(p.Problems) > 0 || p.Interrupted(in.Node) {
+				continue
+			}
+			if addr := p.fixedAddressOf(queue[i]); addr != "" {
+				p.refuse(`move both together; if it does not need that address, select it alone with "skein apply --from-docker -p `+textutil.ShellQuote(p.Name)+`"`,
+					"it would lose the ipv4_address %s, because %s cannot move", addr, queue[i].Name)
+				queue = append(queue, p)
+			}
+		}
+	}
+}
+
+// fixedAddressOf describes a fixed address that a running container of another project has on one of the
+// project's networks. It returns "" if there is none.
+func (p *Project) fixedAddressOf(other *Project) string {
+	own := p.networkNames()
+	for _, c := range other.Containers {
+		for _, name := range networksOf(c) {
+			if addr := fixedAddress(c, name); addr.IsValid() && c.State.Running && slices.Contains(own, name) {
+				return addr.String() + " of " + c.Name
+			}
+		}
+	}
+	return ""
+}
+
+// fixedAddress returns the ipv4_address of a container on a network. It is invalid if there is none.
+func fixedAddress(c dockerengine.Container, network string) netip.Addr {
+	if endpoint := c.NetworkSettings.Networks[network]; endpoint != nil && endpoint.IPAMConfig != nil {
+		return endpoint.IPAMConfig.IPv4Address
+	}
+	return netip.Addr{}
+}
+
 // planNetwork sets the records that the move stores. It must follow the check of the firewall.
 func (p *Project) planNetwork(in *Input, g *Group) {
 	if p.Description == nil {
@@ -159,8 +202,8 @@ func stayingAddresses(in *Input, g *Group, network string) (addresses []netip.Ad
 		case moves, hasMoved, endpoint == nil:
 		case endpoint.IPAddress.IsValid():
 			addresses = append(addresses, endpoint.IPAddress)
-		case endpoint.IPAMConfig != nil && endpoint.IPAMConfig.IPv4Address.IsValid():
-			addresses = append(addresses, endpoint.IPAMConfig.IPv4Address)
+		case fixedAddress(c, network).IsValid():
+			addresses = append(addresses, fixedAddress(c, network))
 		}
 	}
 	return addresses

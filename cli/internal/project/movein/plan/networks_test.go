@@ -170,3 +170,19 @@ func TestNetworkOfAnotherServerIsRefused(t *testing.T) {
 	expectText(t, p, "shop cannot move", "a network named web has already moved from Docker on n2")
 	movingProject(t, p, "blog")
 }
+
+func TestClientsOfAFixedAddressStayWithIt(t *testing.T) {
+	t.Parallel()
+	plan := func(selected ...string) *Plan {
+		s := newServer(t)
+		s.selected = selected
+		s.container("shop-db-1").State.Paused = true
+		s.container("shop-web-1").NetworkSettings.Networks["web"].IPAMConfig = &network.EndpointIPAMConfig{IPv4Address: addrOf("172.19.0.53")}
+		return s.plan(t)
+	}
+
+	all := plan()
+	expectText(t, all, "proxy cannot move", "it would lose the ipv4_address 172.19.0.53 of shop-web-1, because shop cannot move")
+	movingProject(t, all, "blog")
+	movingProject(t, plan("proxy"), "proxy")
+}

@@ -138,6 +138,7 @@ func New(in *Input) *Plan {
 	}
 	checkRoom(in, projects)
 	checkFallbackRoom(in, projects)
+	holdBackClients(in, projects)
 
 	p := &Plan{Node: in.Node}
 	var moving []*Project
