@@ -81,7 +81,7 @@ func (k *Keeper) Run(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	defer watcher.Close()
+	defer func() { _ = watcher.Close() }() // only read from
 
 	due := notify.New()
 	due.Notify() // the rules may have changed since New
