@@ -81,7 +81,7 @@ func TestUpgradeFromReleaseIsolatesProjectsOnRequest(t *testing.T) {
 		}
 		l.await(2*time.Minute, "status to report the open projects", func() string {
 			got := l.try("status", "--check")
-			if got.code == 0 || !strings.Contains(got.out, "isolated") || !strings.Contains(got.out, "wiki") {
+			if got.code == 0 || !strings.Contains(got.out, "blog, shop, stranger, wiki accept connections from all other projects") {
 				return got.out + got.err
 			}
 			return ""
