@@ -187,14 +187,13 @@ func TestHostPortsWaitWithoutTheirPod(t *testing.T) {
 
 		public := loadbalancer.Frontend{Protocol: loadbalancer.TCP, Port: 8080}
 		w.expectEqual("connections wait", true, func() any { return w.table.Pauses(public, netip.MustParseAddr(outsider)) })
-		target := make(chan netip.AddrPort, 1)
-		port := onLoopback(loadbalancer.Frontend{Protocol: loadbalancer.TCP, Port: 8081})
-		go func() { target <- w.dp.loopback.target(t.Context(), port) }()
-		synctest.Wait()
+		loopback := loadbalancer.Frontend{Addr: localhost, Protocol: loadbalancer.TCP, Port: 8081}
+		w.expectEqual("the relay's connections wait", true, func() any { return w.table.Pauses(loopback, w.dp.cfg.Address) })
+		w.expectEqual("the relay's ports", "127.0.0.1:8080/TCP>192.0.2.1:8080 127.0.0.1:8081/TCP>127.0.0.1:8081", w.relayPorts)
 
 		w.startPod(projectPod("new", private), "10.64.0.2")
 		w.remove(closureAt(""))
-		w.expectEqual("target of the loopback connection", "10.64.0.2:80", func() any { return <-target })
+		w.expectEqual("target of the loopback connection", "[10.64.0.2:80]", w.endpointsOf(loopback))
 		time.Sleep(endpointsTimeout)
 		w.expectEqual("port that the new Pod lacks", "nothing", w.endpointsOf(public))
 	})

@@ -23,6 +23,7 @@ import (
 	"github.com/skein-dev/skein/agent/network/dataplane/dataplanetest"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/networking"
+	"github.com/skein-dev/skein/agent/object/projectnetwork"
 	"github.com/skein-dev/skein/consensus/state"
 	logv1 "github.com/skein-dev/skein/proto/log/v1"
 	"github.com/skein-dev/skein/runtime/container"
@@ -38,6 +39,7 @@ type fixture struct {
 	table   *dataplanetest.Table
 	overlay *dataplanetest.Fabric
 	names   *dataplanetest.Names
+	relay   dataplanetest.Relay
 	dp      *DataPlane
 
 	mu          sync.Mutex
@@ -66,6 +68,7 @@ func newFixtureWithTable(t *testing.T, store *state.Store, index uint64, table *
 	w := &fixture{T: t, store: store, index: index, table: table, overlay: &dataplanetest.Fabric{}, names: &dataplanetest.Names{}, changed: make(chan struct{}), brokenLinks: make(chan loadbalancer.Pod)}
 	w.dp = New(Config{
 		Node: "n1", Address: netip.MustParseAddr("192.0.2.1"), Port: 30021, Replica: w, Table: w.table, Overlay: w.overlay, Names: w.names,
+		Relay: &w.relay, Format: func() uint32 { return projectnetwork.Format },
 		Sandboxes: func(context.Context) ([]container.Sandbox, error) { return sandboxes, nil },
 		Suspects: func() []string {
 			w.mu.Lock()
