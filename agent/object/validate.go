@@ -25,6 +25,7 @@ import (
 	"github.com/skein-dev/skein/agent/object/schema"
 	"github.com/skein-dev/skein/agent/object/storage"
 	"github.com/skein-dev/skein/agent/object/storage/backup"
+	"github.com/skein-dev/skein/internal/composenet"
 	"github.com/skein-dev/skein/internal/discovery"
 )
 
@@ -167,7 +168,7 @@ var knownAnnotations = append([]string{
 	networking.AnnotationPodAddresses, networking.AnnotationProbe, networking.AnnotationResume, networking.AnnotationServer, ingress.AnnotationTLS, ingress.AnnotationClaims, ingress.AnnotationRenew,
 	autoscaling.AnnotationIdleTimeout, autoscaling.AnnotationAsleep, autoscaling.AnnotationOnDemand,
 	ingress.AnnotationReportErrors, storage.AnnotationAutomatic,
-	core.AnnotationCopyOf, core.AnnotationExpires,
+	core.AnnotationCopyOf, core.AnnotationExpires, composenet.AnnotationAddsToProject,
 	discovery.AnnotationGrant, discovery.AnnotationListed, discovery.AnnotationSocket,
 }, slices.Concat(storage.VolumeSettings, backup.Settings)...)
 

@@ -48,9 +48,13 @@ func (l *layout) subnetRules(c *nftables.Conn, cfg Config) {
 		l.rule(c, chain, saddr(reg0), daddr(reg1), mapTo(l.sources), translateSourceTo())
 	}
 
-	hasGateway := []expr.Any{daddr(reg0), inSet(l.gateways)}
+	// A host program that dials a published port at the node's address keeps its own, as in Docker.
+	notDirect := []expr.Any{loadConn(reg0), mask(4, number(markKind|flagRelayed)), notEqual(number(markExternal)...)}
 	fromNode := []expr.Any{saddr(reg0), inSet(l.nodes)}
-	for _, client := range [][]expr.Any{sourceIn(cfg.Pods), fromNode, fromHost()} {
+	clients := [][]expr.Any{sourceIn(cfg.Pods), slices.Concat(fromNode, notDirect), slices.Concat(fromHost(), notDirect)}
+
+	hasGateway := []expr.Any{daddr(reg0), inSet(l.gateways)}
+	for _, client := range clients {
 		l.ruleIf(c, l.post, slices.Concat(hasGateway, client), daddr(reg0), mapTo(l.gateways), translateSourceTo())
 	}
 }

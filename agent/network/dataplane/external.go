@@ -128,7 +128,7 @@ func (t *DataPlane) returnPeers() []loadbalancer.Peer {
 	var out []loadbalancer.Peer
 	for _, o := range t.cfg.Overlay.Origins() {
 		peer := loadbalancer.Peer{Via: o.Via, MACs: o.MACs}
-		if n := t.model.nodes[o.Peer]; n.returns && t.returnsReplies() {
+		if n := t.model.nodes[o.Peer]; n.returns && t.usesInnerTunnel() {
 			peer.Blocks = n.blocks
 		}
 		out = append(out, peer)
