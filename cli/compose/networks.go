@@ -9,6 +9,8 @@ import (
 	"strings"
 
 	"github.com/compose-spec/compose-go/v2/types"
+
+	"github.com/skein-dev/skein/internal/composenet"
 )
 
 // networksOf returns the keys of the networks that a service is attached to in the file.
@@ -246,6 +248,6 @@ func (c *converter) egressPolicy(s types.ServiceConfig) {
 	for _, key := range networksOf(s) {
 		peers = append(peers, c.peers(key)...)
 	}
-	c.policy(c.sources.at("services", s.Name, "networks"), app+"-internal", object{"app": app},
+	c.policy(c.sources.at("services", s.Name, "networks"), app+composenet.SealedSuffix, object{"app": app},
 		object{"policyTypes": []any{"Egress"}, "egress": []any{object{"to": peers}}})
 }

@@ -20,6 +20,10 @@ const (
 // isolated project admits. Any other NetworkPolicy that selects a Pod replaces those permissions.
 const AnnotationAddsToProject = "skein.dev/adds-to-project"
 
+// SealedSuffix follows the name of a service in that of the NetworkPolicy that confines it to its networks, if
+// these are all internal.
+const SealedSuffix = "-internal"
+
 // A Project describes the network of one Compose project.
 type Project struct {
 	Spec   ProjectSpec   `json:"spec"`

@@ -75,7 +75,7 @@ func (t *DataPlane) applyBatch(ctx context.Context, b state.Batch) (rerouted boo
 		t.initialize(ctx)
 		return false
 	}
-	if diff.nodes || diff.dockerNetworks {
+	if diff.nodes || diff.hostGateways {
 		t.setOverlay(ctx)
 	}
 	change := loadbalancer.Change{Put: map[loadbalancer.Frontend]loadbalancer.Service{}}

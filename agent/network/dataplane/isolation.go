@@ -12,6 +12,9 @@ import (
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/networking"
 	"github.com/skein-dev/skein/agent/object/projectnetwork"
+	"github.com/skein-dev/skein/agent/object/release"
+	"github.com/skein-dev/skein/consensus/state"
+	"github.com/skein-dev/skein/internal/composenet"
 	"github.com/skein-dev/skein/runtime/loadbalancer"
 	"github.com/skein-dev/skein/runtime/overlay"
 )
@@ -21,13 +24,14 @@ var anywhere = []netip.Prefix{netip.PrefixFrom(netip.IPv4Unspecified(), 0)}
 // projectRules computes what the local Pods of projects admit.
 type projectRules struct {
 	roster   roster
-	common   loadbalancer.Rule     // what every project admits
+	common   loadbalancer.Rule // what every project admits
+	policies map[state.Key]*object.ResolvedNetworkPolicy
 	services map[string][]*service // those that open their ports to all clients, by namespace
 }
 
 // projectRules indexes the model. The caller holds mu.
 func (t *DataPlane) projectRules() *projectRules {
-	r := &projectRules{roster: t.roster(), services: map[string][]*service{}}
+	r := &projectRules{roster: t.roster(), policies: t.model.policies, services: map[string][]*service{}}
 
 	r.common.Peers = slices.Concat(t.model.addresses(), t.model.routerPeers())
 	for _, n := range t.model.nodes {
@@ -74,14 +78,17 @@ func (r *projectRules) class(l localPod, added loadbalancer.Class) loadbalancer.
 // openPorts returns the sorted ports of a Pod that admit all clients. A port that is published only on
 // loopback does not.
 func (r *projectRules) openPorts(l localPod) []loadbalancer.PortRange {
+	// A release from before the isolation may publish ports of a service whose networks are all internal.
+	sealed := r.policies[state.Key{Kind: object.KindResolvedNetworkPolicy, Namespace: l.namespace, Name: l.labels[labelService] + composenet.SealedSuffix}] != nil
+
 	var out []loadbalancer.PortRange
 	for f, port := range l.hostPorts {
-		if !f.Addr.IsLoopback() {
+		if !f.Addr.IsLoopback() && !sealed {
 			out = append(out, loadbalancer.PortRange{Protocol: f.Protocol, First: port, Last: port})
 		}
 	}
 	for _, s := range r.services[l.namespace] {
-		if !networking.Selects(s.Service, l.labels) {
+		if !networking.Selects(s.Service, l.labels) || sealed && release.InProject(s.Namespace, s.Labels) {
 			continue
 		}
 		for i := range s.Spec.Ports {

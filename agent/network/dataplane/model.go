@@ -43,6 +43,7 @@ type model struct {
 	projects       map[string]*projectnetwork.ProjectNetwork // by namespace
 	dockerNetworks map[string]*projectnetwork.DockerNetwork
 	subnets        map[projectnetwork.Scope]projectnetwork.Subnet
+	hostGateways   []netip.Addr // those of the networks of this host's Docker engine
 }
 
 // A node holds the network settings of a cluster node.
@@ -87,9 +88,9 @@ type modelDiff struct {
 	endpoints bool
 	unready   bool // an endpoint stopped being ready
 
-	projects       bool // a ProjectNetwork or a DockerNetwork changed
-	dockerNetworks bool
-	openPorts      bool // a Service changed that may open ports of a project
+	projects     bool // a ProjectNetwork, a DockerNetwork or a DockerProject changed
+	hostGateways bool
+	openPorts    bool // a Service changed that may open ports of a project
 }
 
 func newModel(self string, ranges networking.Ranges) *model {
@@ -127,7 +128,7 @@ func (m *model) apply(b state.Batch, log *slog.Logger) modelDiff {
 		}
 	}
 	if n.projects || len(n.policies) > 0 { // a policy marks a copy
-		m.updateSubnets()
+		m.updateSubnets(&n)
 	}
 	if n.nodes {
 		for _, key := range m.manualServices() {
@@ -219,6 +220,7 @@ func (m *model) put(row *state.Row, n *modelDiff, touched map[state.Key]bool) er
 		}
 		m.closures[row.Key.Namespace] = closure{uid: row.UID, isolation: isolationAt(obj.Stage), members: parseAddrs(obj.Members)}
 	case object.KindDockerProject:
+		n.projects = true
 		return m.putDockerProject(row, touched)
 	case object.KindProjectNetwork:
 		obj, err := object.Decode[projectnetwork.ProjectNetwork](row)
@@ -292,6 +294,7 @@ func (m *model) remove(key state.Key, n *modelDiff, touched map[state.Key]bool) 
 	case release.KindClosure:
 		delete(m.closures, key.Namespace)
 	case object.KindDockerProject:
+		n.projects = true
 		m.withhold(key.Namespace, false, touched)
 	case object.KindProjectNetwork:
 		m.putProject(key.Namespace, nil, n, touched)

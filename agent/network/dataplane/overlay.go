@@ -2,6 +2,7 @@ package dataplane
 
 import (
 	"context"
+	"net/netip"
 
 	"github.com/skein-dev/skein/agent/network/routernet"
 	"github.com/skein-dev/skein/agent/object"
@@ -14,7 +15,7 @@ func (t *DataPlane) setOverlay(ctx context.Context) {
 	cfg := overlay.Config{
 		Mode: t.cfg.Mode, Pods: t.cfg.Ranges.Pods(), Services: t.cfg.Ranges.Services(), Network: t.cfg.Network, Port: object.TunnelPort,
 		Resolver: Resolver, Router: routernet.LocalAddr, Self: overlay.Peer{Name: t.cfg.Node, Addr: t.cfg.Address},
-		Local: append(t.model.gatewayAddrs(), RelayAddr.Addr()),
+		Local: append([]netip.Addr{RelayAddr.Addr()}, t.model.hostGateways...),
 	}
 	for name, n := range t.model.nodes {
 		switch {

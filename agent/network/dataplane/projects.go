@@ -41,9 +41,7 @@ func (m *model) putDockerNetwork(name string, d *projectnetwork.DockerNetwork, n
 	} else {
 		m.dockerNetworks[name] = d
 	}
-
 	n.projects = true
-	n.dockerNetworks = true
 }
 
 // origin returns what the move of a namespace's project has read from Docker's host. It is empty for any

@@ -80,6 +80,11 @@ func TestIsolatedProjectAdmits(t *testing.T) {
 		w.remove(publishedService())
 		w.expectAdmitted(blogPod, 80, false)
 
+		sealing := &object.ResolvedNetworkPolicy{ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: "web" + composenet.SealedSuffix}}
+		w.put(publishedService(), sealing)
+		w.expectAdmitted(blogPod, 80, false)
+		w.expectAdmitted(blogPod, 82, false)
+
 		// The list is outdated for this node's own addresses.
 		remote := project("proxy", composenet.ProjectSpec{})
 		remote.Status.Members = []composenet.Member{{Service: "caddy", Networks: []string{"front"}, Pods: parseAddrs([]string{blogPod, "10.64.1.1"})}}
@@ -139,7 +144,7 @@ func TestServicesHaveAddressesInSubnet(t *testing.T) {
 		docker := &projectnetwork.DockerNetwork{ObjectMeta: metav1.ObjectMeta{Name: "front"}, Spec: composenet.Docker{
 			Name: "front", Node: "n1", Subnet: netip.MustParsePrefix("172.18.0.0/16"), Gateway: netip.MustParseAddr("172.18.0.1"),
 		}}
-		shop := project("default", composenet.ProjectSpec{Isolated: true})
+		shop := project("default", composenet.ProjectSpec{Isolated: true, Networks: []composenet.Network{{Name: "front"}}})
 		w.put(docker, shop, composeService())
 
 		pod := memberPod("default", "web", "front")

@@ -10,10 +10,23 @@ import (
 	"github.com/skein-dev/skein/runtime/loadbalancer"
 )
 
-// updateSubnets finds the subnets again, after a change of their records.
-func (m *model) updateSubnets() {
+// updateSubnets finds the subnets and the host's gateway addresses again, after a change of their records.
+func (m *model) updateSubnets(n *modelDiff) {
 	projects := slices.Collect(maps.Values(m.projects))
-	m.subnets = projectnetwork.Subnets(projects, slices.Collect(maps.Values(m.dockerNetworks)), m.isCopy)
+	docker := slices.Collect(maps.Values(m.dockerNetworks))
+	m.subnets = projectnetwork.Subnets(projects, docker, m.isCopy)
+
+	projects = slices.DeleteFunc(projects, func(p *projectnetwork.ProjectNetwork) bool { return m.withheld[p.Namespace] })
+	var gateways []netip.Addr
+	for _, d := range projectnetwork.InUse(docker, projects, m.self) {
+		if d.Subnet.IsValid() {
+			gateways = append(gateways, d.Gateway)
+		}
+	}
+	slices.SortFunc(gateways, netip.Addr.Compare)
+
+	n.hostGateways = !slices.Equal(gateways, m.hostGateways)
+	m.hostGateways = gateways
 }
 
 func (m *model) scope(namespace, network string) projectnetwork.Scope {
@@ -56,17 +69,6 @@ func (m *model) networkWithoutAddress(pod member) string {
 		}
 	}
 	return ""
-}
-
-// gatewayAddrs returns the addresses that the networks of this host's Docker engine have given it.
-func (m *model) gatewayAddrs() []netip.Addr {
-	var out []netip.Addr
-	for _, d := range m.dockerNetworks {
-		if d.Spec.Node == m.self && d.Spec.Subnet.IsValid() {
-			out = append(out, d.Spec.Gateway)
-		}
-	}
-	return out
 }
 
 // setAliases adds the addresses at which local Pods and the host see services to change. The caller holds mu.
@@ -120,7 +122,6 @@ func (m *model) hostAliases() map[netip.Addr]netip.Addr {
 
 // addGateways makes a local Pod and the host see each other as they did across Docker's bridge.
 func (m *model) addGateways(out *loadbalancer.Subnets, pod member) {
-	hostAddrs := m.gatewayAddrs()
 	for _, network := range slices.Backward(pod.networks) { // the first network takes precedence
 		subnet := m.subnets[m.scope(pod.namespace, network)]
 		own := m.subnetAddr(pod.namespace, pod.service, network)
@@ -129,7 +130,7 @@ func (m *model) addGateways(out *loadbalancer.Subnets, pod member) {
 		}
 
 		out.Gateways[pod.addr] = subnet.Gateway
-		for _, host := range hostAddrs {
+		for _, host := range m.hostGateways {
 			if host == subnet.Gateway || host == m.origin(pod.namespace).HostGateway {
 				out.Sources[loadbalancer.Ends{Client: pod.addr, Server: host}] = own
 			}

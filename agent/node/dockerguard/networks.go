@@ -15,14 +15,14 @@ import (
 )
 
 // networksInUse returns the networks of a node's engine that serve projects which Docker does not own.
-func networksInUse(store *state.Store, node string) (used []composenet.Docker, _ error) {
+func networksInUse(store *state.Store, node string) ([]composenet.Docker, error) {
 	all, err := object.DockerNetworks(store)
 	all = slices.DeleteFunc(all, func(d *projectnetwork.DockerNetwork) bool { return d.Spec.Node != node })
 	if len(all) == 0 {
 		return nil, err
 	}
 
-	names := map[string]bool{}
+	var projects []*projectnetwork.ProjectNetwork
 	for _, row := range store.List(object.KindProjectNetwork, "", "") {
 		p, err := object.Decode[projectnetwork.ProjectNetwork](row)
 		if err != nil {
@@ -32,24 +32,11 @@ func networksInUse(store *state.Store, node string) (used []composenet.Docker, _
 		if err != nil {
 			return nil, err
 		}
-		if record != nil && record.Phase.Owner() == dockerproject.OwnerDocker {
-			continue
-		}
-
-		for _, n := range p.Spec.Networks {
-			names[n.Name] = true
-		}
-		if origin := p.Spec.Origin; origin != nil && origin.Node == node {
-			names[composenet.DefaultBridge] = true
+		if record == nil || record.Phase.Owner() != dockerproject.OwnerDocker {
+			projects = append(projects, p)
 		}
 	}
-
-	for _, d := range all {
-		if names[d.Spec.Name] {
-			used = append(used, d.Spec)
-		}
-	}
-	return used, nil
+	return projectnetwork.InUse(all, projects, node), nil
 }
 
 // readNetworks applies a change of the networks, or of their users.

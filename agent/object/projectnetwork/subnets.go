@@ -55,3 +55,24 @@ func Subnets(projects []*ProjectNetwork, docker []*DockerNetwork, isCopy func(na
 	}
 	return out
 }
+
+// InUse returns the networks of a node's Docker engine that serve any of the projects.
+func InUse(docker []*DockerNetwork, projects []*ProjectNetwork, node string) []composenet.Docker {
+	names := map[string]bool{}
+	for _, p := range projects {
+		for _, n := range p.Spec.Networks {
+			names[n.Name] = true
+		}
+		if origin := p.Spec.Origin; origin != nil && origin.Node == node {
+			names[composenet.DefaultBridge] = true
+		}
+	}
+
+	var used []composenet.Docker
+	for _, d := range docker {
+		if d.Spec.Node == node && names[d.Spec.Name] {
+			used = append(used, d.Spec)
+		}
+	}
+	return used
+}
