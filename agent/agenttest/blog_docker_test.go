@@ -38,6 +38,8 @@ func (dockerHost) DaemonPID() int                  { return 1 }
 func (dockerHost) HasSocket() bool                 { return true }
 func (h dockerHost) IsAlive(id string, _ int) bool { return h.engine.Get(id).State.Running }
 
+func (dockerHost) SetBootAddresses([]netip.Addr) error { return nil }
+
 func (h dockerHost) Kill(id string, _ int) error {
 	h.engine.Edit(id, func(c *dockerengine.Container) { c.State.Running = false })
 	return nil
