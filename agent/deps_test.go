@@ -142,6 +142,7 @@ var leaderImports = map[string][]string{
 	"apiaccess":             {"cache", "controller"},
 	"apiservices":           {"cache", "controller"},
 	"namespaces":            {"cache", "controller"},
+	"projectnetworks":       {"cache", "controller"},
 	"holds":                 {"cache", "controller"},
 	"listings":              {"cache", "controller"},
 	"maintenance":           {"cache", "controller"},
