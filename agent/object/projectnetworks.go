@@ -2,10 +2,10 @@ package object
 
 import (
 	"cmp"
-	"regexp"
 
 	corev1 "k8s.io/api/core/v1"
 
+	"github.com/skein-dev/skein/agent/object/batch"
 	"github.com/skein-dev/skein/agent/object/networking"
 	"github.com/skein-dev/skein/agent/object/projectnetwork"
 	"github.com/skein-dev/skein/agent/object/release"
@@ -52,15 +52,9 @@ func ClientName(pod *corev1.Pod) string {
 		return service
 	}
 
-	kind, name := WorkloadOf(pod)
-	if kind == KindJob {
-		name = scheduledSuffix.ReplaceAllString(name, "")
-	}
-	return cmp.Or(name, pod.Name)
+	_, name := WorkloadOf(pod)
+	return cmp.Or(batch.ScheduledBy(pod), name, pod.Name)
 }
-
-// scheduledSuffix is the time that a CronJob appends to the names of its Jobs.
-var scheduledSuffix = regexp.MustCompile(`-[0-9]{8,}$`)
 
 // OpensToAll reports whether an isolated project admits all clients to the ports of a Service. It does if they
 // are published, or if the Service is the user's own. The project's other Services only provide names.

@@ -111,9 +111,9 @@ func Unadmitted(s *state.Store, namespace string, clients []composenet.ForeignCl
 // describePods returns the metadata of the Pods with an object.ClientName. It is nil if there are none, and
 // no workload would create one.
 func describePods(s *state.Store, namespace, name string) (*metav1.ObjectMeta, error) {
-	for _, kind := range []string{object.KindDeployment, object.KindStatefulSet, object.KindDaemonSet, object.KindCronJob} {
-		row, exists := s.Get(state.Key{Kind: kind, Namespace: namespace, Name: name})
-		if !exists {
+	for _, kind := range object.Kinds() {
+		row, exists := s.Get(state.Key{Kind: kind.Name, Namespace: namespace, Name: name})
+		if !exists || kind.PodTemplate == nil {
 			continue
 		}
 		workload, err := object.DecodeAny(row)

@@ -187,7 +187,8 @@ func TestRelayPorts(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		w := newFixture(t)
-		names, published := composeService(), publishedService()
+		names := composeService()
+		published := publishedService()
 		w.put(names, published)
 		w.expectEqual("without IPv6", "127.0.0.1:80/TCP>192.0.2.1:80", w.relayPorts)
 

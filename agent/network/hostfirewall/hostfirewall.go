@@ -98,10 +98,12 @@ func (k *Keeper) Run(ctx context.Context) error {
 		k.repair(groupCtx, due)
 		return nil
 	})
-	if err := group.Wait(); ctx.Err() == nil {
-		return err
+
+	err = group.Wait()
+	if ctx.Err() != nil {
+		return nil //nolint:nilerr // the error only reports the cancellation
 	}
-	return nil
+	return err
 }
 
 // repair syncs whenever due is signaled, or the relevant ports change.

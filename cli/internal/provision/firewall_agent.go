@@ -146,7 +146,8 @@ func (r *runner) reconfigure(ctx context.Context, st *step) error {
 // apiNote describes who can reach the API, if the plan decides or changes that.
 func (p *plan) apiNote() string {
 	for _, st := range p.steps {
-		switch port := st.report.Listen.Port(); {
+		port := st.report.Listen.Port()
+		switch {
 		case st.localAPI:
 			return fmt.Sprintf(`port %d answers only this server; it opens when you add a server, or run "skein cluster up" from another computer`, port)
 		case st.opensAPI:
