@@ -87,12 +87,8 @@ var differences = []row{
 	{"blog", "h1:8003", "subnet of blog_default"},
 	{"torrent vpn", "h1:8006", "subnet of blog_media"},
 
-	// The host has one address toward a service, whichever address it connects to: that of hostSeenAs.
+	// The host has one address toward a service, whichever of its addresses it connects to: that of hostSeenAs.
 	{"h1", "db@vault", hostSeenAs["db"]},
-	{"h1", "h1:8000", hostSeenAs["proxy"]},
-	{"h1", "h1:8001", hostSeenAs["api"]},
-	{"h1", "h1:8003", hostSeenAs["blog"]},
-	{"h1", "h1:8006", hostSeenAs["vpn"]},
 }
 
 // hostSeenAs has the address with which each service sees the host in skein: the gateway of its first

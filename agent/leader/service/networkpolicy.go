@@ -210,7 +210,7 @@ func (w *Controller) resolveRule(p *policy, s rule, egress bool) object.Resolved
 	r := object.ResolvedRule{All: s.all}
 	var peers []*cache.Pod
 	for namespace, list := range w.Cache.ByNamespace {
-		nsLabels := w.namespaces[namespace]
+		nsLabels := w.labelsOf(namespace)
 		for _, item := range list {
 			if item.Reachable() && slices.ContainsFunc(s.peers, func(sel peer) bool { return p.matches(sel, item, nsLabels) }) {
 				peers = append(peers, item)

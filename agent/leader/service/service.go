@@ -261,11 +261,19 @@ func (w *Controller) podChanged(old, cur *cache.Pod) {
 		})
 		w.requeueLimits(p)
 		for key, pol := range w.policies {
-			if pol.concerns(p, w.namespaces[p.Key.Namespace]) || w.isolatesFromRouter(pol, p) || pol.opensPortsOf(p) {
+			if pol.concerns(p, w.labelsOf(p.Key.Namespace)) || w.isolatesFromRouter(pol, p) || pol.opensPortsOf(p) {
 				w.stalePolicies.Add(key)
 			}
 		}
 	}
+}
+
+// labelsOf returns the labels of a namespace. The namespace "default" need not be stored.
+func (w *Controller) labelsOf(namespace string) map[string]string {
+	if labels, stored := w.namespaces[namespace]; stored {
+		return labels
+	}
+	return map[string]string{corev1.LabelMetadataName: namespace}
 }
 
 // putNamespace records the labels of a namespace.

@@ -7,12 +7,11 @@
 package skeinv1
 
 import (
+	protoreflect "google.golang.org/protobuf/reflect/protoreflect"
+	protoimpl "google.golang.org/protobuf/runtime/protoimpl"
 	reflect "reflect"
 	sync "sync"
 	unsafe "unsafe"
-
-	protoreflect "google.golang.org/protobuf/reflect/protoreflect"
-	protoimpl "google.golang.org/protobuf/runtime/protoimpl"
 )
 
 const (
@@ -811,26 +810,23 @@ func file_skein_v1_projectnetwork_proto_rawDescGZIP() []byte {
 	return file_skein_v1_projectnetwork_proto_rawDescData
 }
 
-var (
-	file_skein_v1_projectnetwork_proto_msgTypes = make([]protoimpl.MessageInfo, 14)
-	file_skein_v1_projectnetwork_proto_goTypes  = []any{
-		(*GetProjectNetworkRequest)(nil),          // 0: skein.v1.GetProjectNetworkRequest
-		(*GetProjectNetworkResponse)(nil),         // 1: skein.v1.GetProjectNetworkResponse
-		(*ListForeignClientsRequest)(nil),         // 2: skein.v1.ListForeignClientsRequest
-		(*ListForeignClientsResponse)(nil),        // 3: skein.v1.ListForeignClientsResponse
-		(*ForeignClient)(nil),                     // 4: skein.v1.ForeignClient
-		(*ExplainVisitorRequest)(nil),             // 5: skein.v1.ExplainVisitorRequest
-		(*ExplainVisitorResponse)(nil),            // 6: skein.v1.ExplainVisitorResponse
-		(*ForeignConnection)(nil),                 // 7: skein.v1.ForeignConnection
-		(*CollectForeignConnectionsRequest)(nil),  // 8: skein.v1.CollectForeignConnectionsRequest
-		(*CollectForeignConnectionsResponse)(nil), // 9: skein.v1.CollectForeignConnectionsResponse
-		(*LookUpVisitorRequest)(nil),              // 10: skein.v1.LookUpVisitorRequest
-		(*LookUpVisitorResponse)(nil),             // 11: skein.v1.LookUpVisitorResponse
-		(*ReportForeignConnectionsRequest)(nil),   // 12: skein.v1.ReportForeignConnectionsRequest
-		(*ReportForeignConnectionsResponse)(nil),  // 13: skein.v1.ReportForeignConnectionsResponse
-	}
-)
-
+var file_skein_v1_projectnetwork_proto_msgTypes = make([]protoimpl.MessageInfo, 14)
+var file_skein_v1_projectnetwork_proto_goTypes = []any{
+	(*GetProjectNetworkRequest)(nil),          // 0: skein.v1.GetProjectNetworkRequest
+	(*GetProjectNetworkResponse)(nil),         // 1: skein.v1.GetProjectNetworkResponse
+	(*ListForeignClientsRequest)(nil),         // 2: skein.v1.ListForeignClientsRequest
+	(*ListForeignClientsResponse)(nil),        // 3: skein.v1.ListForeignClientsResponse
+	(*ForeignClient)(nil),                     // 4: skein.v1.ForeignClient
+	(*ExplainVisitorRequest)(nil),             // 5: skein.v1.ExplainVisitorRequest
+	(*ExplainVisitorResponse)(nil),            // 6: skein.v1.ExplainVisitorResponse
+	(*ForeignConnection)(nil),                 // 7: skein.v1.ForeignConnection
+	(*CollectForeignConnectionsRequest)(nil),  // 8: skein.v1.CollectForeignConnectionsRequest
+	(*CollectForeignConnectionsResponse)(nil), // 9: skein.v1.CollectForeignConnectionsResponse
+	(*LookUpVisitorRequest)(nil),              // 10: skein.v1.LookUpVisitorRequest
+	(*LookUpVisitorResponse)(nil),             // 11: skein.v1.LookUpVisitorResponse
+	(*ReportForeignConnectionsRequest)(nil),   // 12: skein.v1.ReportForeignConnectionsRequest
+	(*ReportForeignConnectionsResponse)(nil),  // 13: skein.v1.ReportForeignConnectionsResponse
+}
 var file_skein_v1_projectnetwork_proto_depIdxs = []int32{
 	4,  // 0: skein.v1.ListForeignClientsResponse.clients:type_name -> skein.v1.ForeignClient
 	7,  // 1: skein.v1.CollectForeignConnectionsResponse.connections:type_name -> skein.v1.ForeignConnection
