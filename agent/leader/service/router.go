@@ -2,7 +2,6 @@ package service
 
 import (
 	"fmt"
-	"maps"
 	"net/netip"
 	"slices"
 
@@ -157,8 +156,7 @@ func (w *Controller) routerDemand() ([]demand, error) {
 // contain the whole Pod range, because a smaller block could admit the routers of some nodes but
 // not others.
 func (w *Controller) admitsRouter(p *policy, r rule) bool {
-	nsLabels := labels.Set{corev1.LabelMetadataName: ingress.SystemNamespace} // the Namespace need not exist
-	maps.Copy(nsLabels, w.namespaces[ingress.SystemNamespace])
+	nsLabels := w.labelsOf(ingress.SystemNamespace)
 	router := &cache.Pod{Key: state.Key{Namespace: ingress.SystemNamespace}, PodNetwork: cache.PodNetwork{Labels: routernet.PodLabels}}
 	if r.all || slices.ContainsFunc(r.peers, func(item peer) bool { return p.matches(item, router, nsLabels) }) {
 		return true

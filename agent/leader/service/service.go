@@ -13,6 +13,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	networkingv1 "k8s.io/api/networking/v1"
 	"k8s.io/apimachinery/pkg/api/meta"
+	"k8s.io/apimachinery/pkg/labels"
 
 	"github.com/skein-dev/skein/agent/cluster/lease"
 	"github.com/skein-dev/skein/agent/leader/cache"
@@ -260,30 +261,29 @@ func (w *Controller) podChanged(old, cur *cache.Pod) {
 			}
 		})
 		w.requeueLimits(p)
+		nsLabels := w.labelsOf(p.Key.Namespace)
 		for key, pol := range w.policies {
-			if pol.concerns(p, w.labelsOf(p.Key.Namespace)) || w.isolatesFromRouter(pol, p) || pol.opensPortsOf(p) {
+			if pol.concerns(p, nsLabels) || w.isolatesFromRouter(pol, p) || pol.opensPortsOf(p) {
 				w.stalePolicies.Add(key)
 			}
 		}
 	}
 }
 
-// labelsOf returns the labels of a namespace. The namespace "default" need not be stored.
+// labelsOf returns the labels of a namespace. The one with its name is not stored, and the namespace itself
+// need not be.
 func (w *Controller) labelsOf(namespace string) map[string]string {
-	if labels, stored := w.namespaces[namespace]; stored {
-		return labels
-	}
-	return map[string]string{corev1.LabelMetadataName: namespace}
+	return labels.Merge(w.namespaces[namespace], labels.Set{corev1.LabelMetadataName: namespace})
 }
 
 // putNamespace records the labels of a namespace.
-func (w *Controller) putNamespace(name string, labels map[string]string) {
-	if old, ok := w.namespaces[name]; ok && maps.Equal(old, labels) {
+func (w *Controller) putNamespace(name string, set map[string]string) {
+	if old, ok := w.namespaces[name]; ok && maps.Equal(old, set) {
 		return
 	}
 
-	w.namespaces[name] = labels
-	if labels == nil {
+	w.namespaces[name] = set
+	if set == nil {
 		delete(w.namespaces, name)
 	}
 	for key, p := range w.policies {
