@@ -94,8 +94,9 @@ func (t *Table) ReturnsReplies() bool {
 // peerSets computes the elements that identify the Peers and route replies to them.
 func (t *Table) peerSets(want map[*nftables.Set]map[string][]byte, peers []Peer) {
 	l := t.layout
-	for i, p := range peers {
-		id := number(markPeer | uint32(i))
+	t.numberPeers(peers)
+	for _, p := range peers {
+		id := number(markPeer | t.peerNumbers[p.Via])
 		want[l.peerRoutes][string(id)] = addrKey(p.Via)
 		for _, mac := range p.MACs {
 			want[l.macs][string(mac[:])] = id
@@ -106,6 +107,32 @@ func (t *Table) peerSets(want map[*nftables.Set]map[string][]byte, peers []Peer)
 			}
 		}
 	}
+}
+
+// numberPeers gives each new Peer the lowest free number. The others keep theirs, because open connections are
+// marked with it.
+func (t *Table) numberPeers(peers []Peer) {
+	numbers := map[netip.Addr]uint32{}
+	used := map[uint32]bool{}
+	for _, p := range peers {
+		if n, known := t.peerNumbers[p.Via]; known {
+			numbers[p.Via] = n
+			used[n] = true
+		}
+	}
+
+	next := uint32(0)
+	for _, p := range peers {
+		if _, known := numbers[p.Via]; known {
+			continue
+		}
+		for used[next] {
+			next++
+		}
+		numbers[p.Via] = next
+		used[next] = true
+	}
+	t.peerNumbers = numbers
 }
 
 // dropNested removes the prefixes that are contained in others, because the kernel rejects

@@ -35,12 +35,13 @@ type Table struct {
 	lastTally tally  // counters at the last call to Traffic
 	idleTally tally  // counters at the last time that no frontend had a tracked connection
 
-	frontends map[Frontend]*frontendState
-	next      uint32
-	free      []uint32
-	elems     map[*nftables.Set]map[string][]byte // elements of the non-frontend sets: key to value or range end
-	class     map[string]uint32
-	lastClass uint32
+	frontends   map[Frontend]*frontendState
+	next        uint32
+	free        []uint32
+	elems       map[*nftables.Set]map[string][]byte // elements of the non-frontend sets: key to value or range end
+	class       map[string]uint32
+	lastClass   uint32
+	peerNumbers map[netip.Addr]uint32 // by Peer.Via
 }
 
 // frontendState is a Frontend as it was written to the kernel.
