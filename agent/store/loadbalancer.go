@@ -17,6 +17,7 @@ import (
 	"github.com/skein-dev/skein/agent/object/manifest"
 	"github.com/skein-dev/skein/agent/object/networking"
 	"github.com/skein-dev/skein/consensus/state"
+	"github.com/skein-dev/skein/internal/composenet"
 )
 
 // programKey returns the allocation key for a port that a host process listens on.
@@ -268,6 +269,29 @@ func (a *serviceIPs) podPorts() (map[string]string, error) {
 	return out, nil
 }
 
+// exposedPorts returns the ports of a Service that may be more open than its user expects.
+func (s *Store) exposedPorts(svc *corev1.Service) ([]corev1.ServicePort, error) {
+	if !networking.ComposePorts(svc) {
+		return svc.Spec.Ports, nil
+	}
+	project, err := object.ProjectNetworkOf(s.state(), svc.Namespace)
+	if err != nil {
+		return nil, err
+	}
+	var origin composenet.Origin
+	if project != nil && project.Spec.Origin != nil {
+		origin = *project.Spec.Origin
+	}
+
+	ipv6Only := strings.Split(svc.Annotations[composenet.AnnotationIPv6Only], ",")
+	return slices.DeleteFunc(slices.Clone(svc.Spec.Ports), func(p corev1.ServicePort) bool {
+		ofProxy := p.Port == 80 || p.Port == 443 // meant for all clients
+		restricted := origin.Restricts(composenet.Port{Number: uint16(p.Port), Protocol: string(p.Protocol)})
+		relayed := p.Name != "" && slices.Contains(ipv6Only, p.Name) // the rules for incoming traffic apply
+		return ofProxy || restricted || relayed
+	}), nil
+}
+
 // warnExposed warns about ports that become publicly reachable, because users tend to assume that
 // the nodes' firewalls protect those ports.
 func (s *Store) warnExposed(set *changeSet, i int) ([]string, error) {
@@ -282,9 +306,9 @@ func (s *Store) warnExposed(set *changeSet, i int) ([]string, error) {
 		return []string{fmt.Sprintf("service %q is waiting for an address: %s; use a different port or type: NodePort, or "+
 			"create an AddressPool so that each Service gets its own address", svc.Name, c.Message)}, nil
 	}
-	exposed := svc.Spec.Ports
-	if networking.ComposePorts(svc) { // a proxy's ports are meant for all clients
-		exposed = slices.DeleteFunc(slices.Clone(exposed), func(p corev1.ServicePort) bool { return p.Port == 80 || p.Port == 443 })
+	exposed, err := s.exposedPorts(svc)
+	if err != nil {
+		return nil, err
 	}
 	wasExposed := set.restore != nil
 	if wasExposed || len(svc.Spec.LoadBalancerSourceRanges) > 0 || len(exposed) == 0 {

@@ -8,7 +8,9 @@ import (
 
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/networking"
+	"github.com/skein-dev/skein/agent/object/projectnetwork"
 	"github.com/skein-dev/skein/consensus/state"
+	"github.com/skein-dev/skein/internal/composenet"
 )
 
 func TestServiceMayRequestAddressOutsidePools(t *testing.T) {
@@ -46,4 +48,17 @@ func TestWarningOmitsPortsOfProxy(t *testing.T) {
 	proxy := `{apiVersion: v1, kind: Service, metadata: {name: proxy, annotations: {` + networking.AnnotationComposePorts + `: "true"}},
 		spec: {type: LoadBalancer, ports: [{name: http, port: 80}, {name: https, port: 443}, {name: admin, port: 8080}]}}`
 	apply(proxy, `exposes 8080/TCP on every node to all clients, bypassing the nodes' rules for incoming traffic; use "127.0.0.1:8080:8080"`)
+}
+
+func TestWarningOmitsPortsThatFirewallCovers(t *testing.T) {
+	t.Parallel()
+	s, apply := portsFixture(t)
+	project := &projectnetwork.ProjectNetwork{ObjectMeta: metav1.ObjectMeta{Name: composenet.ProjectName, Namespace: "default", UID: "u"}}
+	project.Spec.Origin = &composenet.Origin{Node: "n1", RestrictedPorts: []composenet.Port{{Number: 5432, Protocol: "TCP"}}}
+	put(t, s, project, 0)
+
+	annotations := networking.AnnotationComposePorts + `: "true", ` + composenet.AnnotationIPv6Only + `: admin`
+	db := `{apiVersion: v1, kind: Service, metadata: {name: db, annotations: {` + annotations + `}},
+		spec: {type: LoadBalancer, ports: [{name: sql, port: 5432}, {name: admin, port: 8080}, {name: metrics, port: 9187}]}}`
+	apply(db, "exposes 9187/TCP on every node")
 }
