@@ -412,6 +412,37 @@ func TestResolvePolicy(t *testing.T) {
 	}
 }
 
+// The label with a namespace's name is not stored, and the namespace itself need not be.
+func TestPolicySelectsNamespaceByName(t *testing.T) {
+	m := withPods(
+		webPod("10.64.0.1"),
+		webPod("10.64.0.2", func(p *cache.Pod) { p.Key.Namespace = "shop" }),
+	)
+	m.putNamespace("shop", map[string]string{"team": "blue"})
+
+	for namespace, want := range map[string]string{"default": "10.64.0.1", "shop": "10.64.0.2"} {
+		byName := &metav1.LabelSelector{MatchLabels: map[string]string{corev1.LabelMetadataName: namespace}}
+		n := &networkingv1.NetworkPolicy{
+			ObjectMeta: metav1.ObjectMeta{Name: "fence", Namespace: "default", UID: "f"},
+			Spec: networkingv1.NetworkPolicySpec{
+				PolicyTypes: []networkingv1.PolicyType{networkingv1.PolicyTypeIngress},
+				Ingress:     []networkingv1.NetworkPolicyIngressRule{{From: []networkingv1.NetworkPolicyPeer{{NamespaceSelector: byName}}}},
+			},
+		}
+		p, err := compile(n)
+		if err != nil {
+			t.Fatal(err)
+		}
+		key := object.KeyOf(n)
+		m.policies[key] = p
+
+		got := m.resolvePolicy(key).Spec.Ingress
+		if diff := cmp.Diff(&[]object.ResolvedRule{{Peers: []string{want}}}, got); diff != "" {
+			t.Errorf("rules for namespace %s (-want +got):\n%s", namespace, diff)
+		}
+	}
+}
+
 func TestEnqueueLeftovers(t *testing.T) {
 	deleted := service(intstr.FromInt32(8080))
 	deleted.Name = "gone"
