@@ -115,6 +115,9 @@ var differencesElsewhere = []row{
 	// A gateway's address exists only on the original node, where the host's programs are.
 	{"proxy web", "gateway@edge", closed},
 
+	// The host is now another node, and appears as the gateway at every address.
+	{"h1", "h1:8000", "gateway of edge"},
+
 	// A port on 127.0.0.1 opens only on the node of its service.
 	{"h1", "127.0.0.1:8002", closed},
 
