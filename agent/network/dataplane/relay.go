@@ -165,7 +165,7 @@ func (t *DataPlane) acceptedClients(paused map[string][]loadbalancer.Frontend) m
 }
 
 // acceptedFor returns the local Pods that a held project is known to admit at each frontend. The project's
-// Pods may be gone, so their own rules cannot tell.
+// Pods may be gone, so their own rules do not apply.
 func (t *DataPlane) acceptedFor(namespace string, frontends []loadbalancer.Frontend) map[loadbalancer.Frontend][]netip.Addr {
 	networks := map[loadbalancer.Frontend]map[string]networking.Membership{}
 	for key := range t.held[namespace].services {

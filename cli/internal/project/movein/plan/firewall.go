@@ -257,7 +257,7 @@ func (t *tracer) checkPort(service string, at endpoint, b binding) {
 		p.refuse(applyFirewall, "skein's rules from an earlier version let the visitors of port %s of %s bypass this rule: %s", b, service, undecidable)
 	case undecidable != "":
 		p.refuse("make the rule match the client and the published port (in iptables, with -m conntrack --ctorigdstport), not the container",
-			"cannot tell whether this firewall rule has the same effect on port %s of %s in skein: %s", b, service, undecidable)
+			"cannot determine whether this firewall rule has the same effect on port %s of %s in skein: %s", b, service, undecidable)
 	case b.answersAt(uplink) && !visits[0].docker.Passes:
 		p.restrict(b)
 	}

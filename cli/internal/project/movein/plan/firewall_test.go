@@ -126,9 +126,9 @@ func TestProjectStaysIfTheFirewallsEffectIsInDoubt(t *testing.T) {
 	t.Parallel()
 	const bypass = "-A DOCKER-USER -d 10.64.0.0/12 -j ACCEPT\n"
 	for rules, want := range map[string]string{
-		"-A DOCKER-USER -m set --match-set private dst -j DROP\n":                 "cannot tell whether this firewall rule",
-		"-A DOCKER-USER -d 172.18.0.2/32 -m set --match-set banned src -j DROP\n": "cannot tell whether this firewall rule",
-		"-A DOCKER-USER -j NFQUEUE\n":                                             "cannot tell whether this firewall rule",
+		"-A DOCKER-USER -m set --match-set private dst -j DROP\n":                 "cannot determine whether this firewall rule",
+		"-A DOCKER-USER -d 172.18.0.2/32 -m set --match-set banned src -j DROP\n": "cannot determine whether this firewall rule",
+		"-A DOCKER-USER -j NFQUEUE\n":                                             "cannot determine whether this firewall rule",
 		bypass + "-A DOCKER-USER -m set --match-set banned src -j DROP\n":         "--apply-firewall",
 		bypass + ufwDocker: "--apply-firewall",
 	} {
