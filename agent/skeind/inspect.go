@@ -110,12 +110,18 @@ func inspectMembership(r *hostinfo.Report, cfg agent.Config) error {
 // bridges.
 func hostAddresses() ([]netip.Addr, error) {
 	networks, err := overlay.HostNetworks()
+	if err != nil {
+		return nil, err
+	}
+	bridges, err := overlay.ContainerBridges(networks)
+
 	var addrs []netip.Addr
 	for _, n := range networks {
 		local := slices.ContainsFunc([]string{"docker*", "br-????????????", "podman*", "virbr*", "lx[cd]br*"}, func(pattern string) bool {
 			matched, _ := filepath.Match(pattern, n.Link) // the patterns are valid
 			return matched
 		})
+		local = local || slices.Contains(bridges, n.Link)
 		if n.Kind == overlay.Subnet && n.Prefix.Addr().IsGlobalUnicast() && !local {
 			addrs = append(addrs, n.Prefix.Addr())
 		}

@@ -82,6 +82,28 @@ func HostNetworks() ([]HostNetwork, error) {
 	return out, nil
 }
 
+// ContainerBridges returns the names of the bridges that lead to no other machine: they have no gateway
+// among networks, and no other ports than veths. Docker's users can give such a bridge any name.
+func ContainerBridges(networks []HostNetwork) ([]string, error) {
+	links, err := netlink.LinkList()
+	if err != nil {
+		return nil, fmt.Errorf("list links: %w", err)
+	}
+
+	var names []string
+	for _, link := range links {
+		bridge := link.Attrs()
+		hasUplink := slices.ContainsFunc(links, func(port netlink.Link) bool {
+			return port.Attrs().MasterIndex == bridge.Index && port.Type() != "veth"
+		})
+		hasGateway := slices.ContainsFunc(networks, func(n HostNetwork) bool { return n.Kind == Gateway && n.Link == bridge.Name })
+		if link.Type() == "bridge" && !hasUplink && !hasGateway {
+			names = append(names, bridge.Name)
+		}
+	}
+	return names, nil
+}
+
 // Overlaps reports whether the network has hosts in the range p, as far as this host can tell. A
 // route that is wider than p does not count: like a default route, it says nothing about p.
 func (n HostNetwork) Overlaps(p netip.Prefix) bool {

@@ -36,3 +36,26 @@ func TestHostNetworksOmitTheOverlaysOwn(t *testing.T) {
 		t.Errorf("HostNetworks() (-want +got):\n%s", diff)
 	}
 }
+
+func TestContainerBridgesLeadToNoOtherMachine(t *testing.T) {
+	t.Parallel()
+	a := host(t)
+	bridge := func(name string) int {
+		link := &netlink.Bridge{LinkAttrs: netlink.LinkAttrs{Name: name}}
+		must(t, a.h.LinkAdd(link))
+		return link.Index
+	}
+	bridge("br-empty")
+	bridge("br-routed")
+	must(t, a.h.LinkAdd(&netlink.Veth{LinkAttrs: netlink.LinkAttrs{Name: "veth0", MasterIndex: bridge("br-mail")}, PeerName: "veth1"}))
+	must(t, a.h.LinkAdd(&netlink.Vxlan{LinkAttrs: netlink.LinkAttrs{Name: "uplink", MasterIndex: bridge("br-lan")}, VxlanId: 7}))
+
+	var got []string
+	must(t, inNamespace(a.ns, func() (err error) {
+		got, err = ContainerBridges([]HostNetwork{{Kind: Gateway, Link: "br-routed"}})
+		return err
+	}))
+	if diff := cmp.Diff([]string{"br-empty", "br-mail"}, got); diff != "" {
+		t.Errorf("ContainerBridges() (-want +got):\n%s", diff)
+	}
+}
