@@ -211,8 +211,13 @@ type Entrance struct {
 var internalLink = regexp.MustCompile(`^(lo$|sk-|veth|docker\d|br-[0-9a-f]{12}$)`)
 
 // Entrances returns the host's interfaces that have an IPv4 address, except those of containers. The
-// first is that of the default route, if there is one.
-func Entrances() ([]Entrance, error) {
+// first is that of the default route, if there is one. dumps identify the bridges that Docker's users have named.
+func Entrances(dumps []Dump) ([]Entrance, error) {
+	var bridges []string
+	for _, d := range dumps {
+		bridges = append(bridges, d.DockerBridges()...)
+	}
+
 	interfaces, err := net.Interfaces()
 	if err != nil {
 		return nil, fmt.Errorf("list network interfaces: %w", err)
@@ -221,7 +226,7 @@ func Entrances() ([]Entrance, error) {
 
 	var found []Entrance
 	for _, link := range interfaces {
-		if internalLink.MatchString(link.Name) {
+		if internalLink.MatchString(link.Name) || slices.Contains(bridges, link.Name) {
 			continue
 		}
 		addresses, err := link.Addrs()

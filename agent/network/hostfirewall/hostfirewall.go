@@ -101,7 +101,7 @@ func (k *Keeper) Run(ctx context.Context) error {
 
 	err = group.Wait()
 	if ctx.Err() != nil {
-		return nil //nolint:nilerr // the error only reports the cancellation
+		return nil // the error only reports the cancellation
 	}
 	return err
 }
@@ -195,7 +195,7 @@ func (k *Keeper) syncChains(ctx context.Context) (found problem, repaired bool, 
 	if len(k.restricted) > 0 || len(k.published) > 0 {
 		var errLinks error
 		h.nftables, errRead = packetfilter.ReadNFTables(ctx)
-		h.entrances, errLinks = packetfilter.Entrances()
+		h.entrances, errLinks = packetfilter.Entrances(dumps)
 		errRead = errors.Join(errRead, errLinks)
 	}
 

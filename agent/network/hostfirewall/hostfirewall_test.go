@@ -200,7 +200,9 @@ func TestVisitorsPassTheOwnersRules(t *testing.T) {
 			}
 
 			run(startDocker + onlyLAN + "iptables -A DOCKER-USER -s 10.0.0.0/8 -j DROP")
-			n.await("skein's chain to be first", isFirst)
+			n.await("skein's chain to cover Docker's bridge", func() bool { // a sync may have seen only some of the rules
+				return isFirst() && strings.Contains(run("iptables -S "+packetfilter.SkeinForward), "docker0")
+			})
 			n.expect("the visitor", n.visitor, podPort, false)
 			n.expect("the neighbor", n.neighbor, podPort, true)
 			n.expect("the Pod", n.pod, "203.0.113.2:8080", true)
@@ -256,7 +258,7 @@ func TestRestrictedPortIsClosedUntilItsRulesAreLoaded(t *testing.T) {
 	n.restrict()
 	k := n.start()
 	n.expect("the visitor", n.visitor, podPort, false)
-	if got := conditionOf(k).Message; !strings.Contains(got, "skein keeps them closed: 8081/tcp (blog)") {
+	if got := conditionOf(k).Message; !strings.Contains(got, "skein keeps them closed over IPv4: 8081/tcp (blog)") {
 		t.Errorf("the condition's message is %q", got)
 	}
 

@@ -49,7 +49,7 @@ func readRules(ctx context.Context, pods netip.Prefix) (f plan.Firewall, err err
 	}
 
 	f.IP6Tables, _ = packetfilter.ReadIPTables(ctx, "ip6tables") // it fails on a host without IPv6
-	f.Entrances, err = packetfilter.Entrances()
+	f.Entrances, err = packetfilter.Entrances(f.IPTables)
 	return f, err
 }
 
