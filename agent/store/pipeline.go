@@ -94,6 +94,7 @@ var validations = []step{
 	{concernsCopies, unlessFinalizing((*Store).checkCopy)},
 	{kinds(object.KindProjectPlacement), (*Store).admitPlacement},
 	{kinds(object.KindProjectNetwork, object.KindDockerNetwork), policy((*Store).checkSubnets)},
+	{kinds(object.KindProjectNetwork), policy((*Store).checkFixedAddresses)},
 	{kinds(object.KindPersistentVolumeClaim), policy((*Store).checkPlacedClaim)},
 	{withPods, unlessFinalizing((*Store).checkPlacedMounts)},
 	{withPods, unlessFinalizing((*Store).checkPodSecurity)},

@@ -1,6 +1,7 @@
 package store
 
 import (
+	"maps"
 	"net/netip"
 
 	corev1 "k8s.io/api/core/v1"
@@ -8,6 +9,7 @@ import (
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/networking"
 	"github.com/skein-dev/skein/agent/object/projectnetwork"
+	"github.com/skein-dev/skein/internal/composenet"
 )
 
 // checkSubnets refuses a new subnet of a Compose network whose addresses the cluster needs. Its services
@@ -66,4 +68,67 @@ func (s *Store) subnetConflict(subnet netip.Prefix) (string, error) {
 		}
 	}
 	return "", nil
+}
+
+// checkFixedAddresses refuses a new request for an address that another project has requested on the same
+// network. The service would silently get another one.
+func (s *Store) checkFixedAddresses(w *write) error {
+	next := w.next.(*projectnetwork.ProjectNetwork)
+	var old composenet.ProjectSpec
+	if stored, exists := w.old.(*projectnetwork.ProjectNetwork); exists {
+		old = stored.Spec
+	}
+
+	// A move also requests the addresses that Docker has chosen, and may have reused since an earlier move.
+	isMove := next.Spec.Origin != nil && old.Origin == nil
+	if isMove || w.saved != nil || s.isCopy(next.Namespace) || w.batch.apply.Copy.Source != "" {
+		return nil
+	}
+
+	known := requestsOf(old)
+	requested := requestsOf(next.Spec)
+	maps.DeleteFunc(requested, func(r addressRequest, _ string) bool { return known[r] != "" })
+	if len(requested) == 0 {
+		return nil
+	}
+
+	for _, row := range s.state().List(object.KindProjectNetwork, "", "") {
+		if row.Key.Namespace == next.Namespace || s.isCopy(row.Key.Namespace) {
+			continue
+		}
+		other, err := object.Decode[projectnetwork.ProjectNetwork](row)
+		if err != nil {
+			return err
+		}
+
+		for _, a := range other.Status.Addresses {
+			r := addressRequest{a.Network, a.Address}
+			if requested[r] != "" && requestsOf(other.Spec)[r] != "" {
+				return errorf(Refused, "give "+requested[r]+" another ipv4_address",
+					"%s on the network %s is already the address of %s in project %s%s", a.Address, a.Network, a.Service, other.Namespace, nothingChanged)
+			}
+		}
+	}
+	return nil
+}
+
+func (s *Store) isCopy(namespace string) bool {
+	_, exists := s.state().Get(object.ProjectCopyKey(namespace))
+	return exists
+}
+
+type addressRequest struct {
+	network string
+	addr    netip.Addr
+}
+
+// requestsOf maps the addresses that a project requests to its services.
+func requestsOf(spec composenet.ProjectSpec) map[addressRequest]string {
+	out := map[addressRequest]string{}
+	for _, n := range spec.Networks {
+		for service, addr := range n.Addresses {
+			out[addressRequest{n.Name, addr}] = service
+		}
+	}
+	return out
 }

@@ -1,0 +1,41 @@
+package store
+
+import (
+	"fmt"
+	"net/netip"
+	"testing"
+
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/skein-dev/skein/agent/object/projectnetwork"
+	"github.com/skein-dev/skein/internal/composenet"
+)
+
+func projectOn(network, subnet, address string) string {
+	gateway := netip.MustParsePrefix(subnet).Addr().Next()
+	return fmt.Sprintf(`{apiVersion: skein.dev/v1, kind: ProjectNetwork, metadata: {name: project},
+		spec: {networks: [{name: %s, subnet: %s, gateway: %s, addresses: {app: %s}}]}}`, network, subnet, gateway, address)
+}
+
+func TestSubnetMustNotOverlapTheCluster(t *testing.T) {
+	t.Parallel()
+	_, apply := portsFixture(t)
+
+	apply(projectOn("lan", "192.0.2.0/24", "192.0.2.9"), "overlaps the network of node n1")
+	apply(projectOn("pods", "10.64.3.0/24", "10.64.3.9"), "overlaps the Pod range")
+	apply(projectOn("services", "10.96.0.0/24", "10.96.0.9"), "overlaps the Service range")
+}
+
+func TestFixedAddressBelongsToOneProject(t *testing.T) {
+	t.Parallel()
+	s, apply := portsFixture(t)
+	addr := netip.MustParseAddr("172.30.0.53")
+	dns := &projectnetwork.ProjectNetwork{ObjectMeta: metav1.ObjectMeta{Name: composenet.ProjectName, Namespace: "dns", UID: "u"}}
+	dns.Spec.Networks = []composenet.Network{{Name: "shared", Addresses: map[string]netip.Addr{"resolver": addr}}}
+	dns.Status.Addresses = []composenet.Address{{Network: "shared", Service: "resolver", Address: addr}}
+	put(t, s, dns, 0)
+
+	apply(projectOn("shared", "172.30.0.0/24", "172.30.0.53"), "refused: 172.30.0.53 on the network shared is already the address of resolver in project dns")
+	apply(projectOn("shared", "172.30.0.0/24", "172.30.0.54"), "applied")
+	apply(projectOn("other", "172.30.0.0/24", "172.30.0.53"), "applied")
+}
