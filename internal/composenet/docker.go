@@ -30,9 +30,10 @@ type Docker struct {
 	HostIP netip.Addr `json:"hostIP,omitzero"`
 
 	// These fields serve only to create the network again.
-	IPRange netip.Prefix      `json:"ipRange,omitzero"`
-	Options map[string]string `json:"options,omitempty"`
-	Labels  map[string]string `json:"labels,omitempty"`
+	IPRange    netip.Prefix      `json:"ipRange,omitzero"`
+	IPv6Subnet netip.Prefix      `json:"ipv6Subnet,omitzero"`
+	Options    map[string]string `json:"options,omitempty"`
+	Labels     map[string]string `json:"labels,omitempty"`
 }
 
 var notInNames = regexp.MustCompile(`[^a-z0-9]+`)

@@ -233,7 +233,8 @@ func TestNetworkIsCreatedAgainFromItsRecord(t *testing.T) {
 	want := composenet.Docker{
 		Name: "web", Node: "n1", Internal: true, HostIP: netip.MustParseAddr("127.0.0.1"),
 		Subnet: netip.MustParsePrefix("172.30.0.0/24"), Gateway: netip.MustParseAddr("172.30.0.254"), IPRange: netip.MustParsePrefix("172.30.0.128/25"),
-		Options: map[string]string{"com.docker.network.bridge.host_binding_ipv4": "127.0.0.1"}, Labels: map[string]string{dockerengine.LabelNetwork: "web"},
+		IPv6Subnet: netip.MustParsePrefix("fd4d:6169:6c63::/64"),
+		Options:    map[string]string{"com.docker.network.bridge.host_binding_ipv4": "127.0.0.1"}, Labels: map[string]string{dockerengine.LabelNetwork: "web"},
 	}
 
 	for _, wantCreated := range []bool{true, false} {

@@ -45,12 +45,16 @@ func (c *Client) Networks(ctx context.Context) (networks []Network, _ error) {
 	return networks, nil
 }
 
-// DescribeNetwork returns the record of a bridge network of the engine on a node. It has the first IPv4
-// subnet, and reserves only the auxiliary addresses.
+// DescribeNetwork returns the record of a bridge network of the engine on a node. It has the first subnet
+// of each family, and reserves only the auxiliary addresses.
 func DescribeNetwork(n Network, node string) composenet.Docker {
 	d := composenet.Docker{Name: n.Name, Node: node, Internal: n.Internal, Options: n.Options, Labels: n.Labels}
 	if addr, err := netip.ParseAddr(n.Options[optionHostBinding]); err == nil && addr != netip.IPv4Unspecified() {
 		d.HostIP = addr
+	}
+
+	if i := slices.IndexFunc(n.IPAM.Config, func(pool network.IPAMConfig) bool { return pool.Subnet.Addr().Is6() }); i >= 0 && n.EnableIPv6 {
+		d.IPv6Subnet = n.IPAM.Config[i].Subnet.Masked()
 	}
 
 	for _, pool := range n.IPAM.Config {
@@ -85,6 +89,10 @@ func (c *Client) EnsureNetwork(ctx context.Context, d composenet.Docker) (create
 	options := client.NetworkCreateOptions{Driver: BridgeDriver, Internal: d.Internal, Options: d.Options, Labels: d.Labels}
 	if d.Subnet.IsValid() {
 		options.IPAM = &network.IPAM{Driver: "default", Config: []network.IPAMConfig{{Subnet: d.Subnet, Gateway: d.Gateway, IPRange: d.IPRange}}}
+		if d.IPv6Subnet.IsValid() {
+			options.EnableIPv6 = new(true)
+			options.IPAM.Config = append(options.IPAM.Config, network.IPAMConfig{Subnet: d.IPv6Subnet})
+		}
 	}
 	_, err := c.api.NetworkCreate(ctx, d.Name, options)
 	if errdefs.IsConflict(err) {

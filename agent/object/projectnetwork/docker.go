@@ -29,7 +29,7 @@ func DockerKind() *kind.Kind {
 		Without: "Selectable Default Immutable Status RestoreStatus PodTemplate Scale Index Health Explain",
 		Fields: []schema.Rule{
 			schema.Accept("spec.name", "spec.node", "spec.subnet", "spec.gateway", "spec.reserved", "spec.internal", "spec.hostIP"),
-			schema.Accept("spec.ipRange", "spec.options", "spec.labels"),
+			schema.Accept("spec.ipRange", "spec.ipv6Subnet", "spec.options", "spec.labels"),
 		},
 	}, kind.Parts[DockerNetwork]{
 		Columns: dockerColumns, Validate: validateDocker,
