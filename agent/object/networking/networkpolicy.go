@@ -15,6 +15,7 @@ import (
 
 	"github.com/skein-dev/skein/agent/object/kind"
 	"github.com/skein-dev/skein/agent/object/schema"
+	"github.com/skein-dev/skein/internal/composenet"
 )
 
 // NetworkPolicyKind describes NetworkPolicies.
@@ -69,6 +70,9 @@ func defaultNetworkPolicy(n *networkingv1.NetworkPolicy) {
 }
 
 func validateNetworkPolicy(p *schema.Problems, n *networkingv1.NetworkPolicy) {
+	if value, set := n.Annotations[composenet.AnnotationAddsToProject]; set {
+		p.OneOf(schema.Keyed("metadata.annotations", composenet.AnnotationAddsToProject), value, "true", "false")
+	}
 	p.LabelSelector(&n.Spec.PodSelector, "spec.podSelector")
 	for i, t := range n.Spec.PolicyTypes {
 		p.OneOf(schema.Indexed("spec.policyTypes", i), string(t), "Ingress", "Egress")
