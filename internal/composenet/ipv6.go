@@ -15,6 +15,10 @@ const (
 	AnnotationIPv6Only = "compose.skein.dev/ipv6-only"
 )
 
+// StandInRange has the source addresses for IPv6 visitors. It is reserved by RFC 1112, so no host has one of
+// them, and it lies in the part that the fewest programs take for private.
+var StandInRange = netip.MustParsePrefix("248.0.0.0/6")
+
 // A Binding is an IPv6 address and port of a host. It leads to the port with the same number that the
 // project publishes on all IPv4 addresses, or else on 127.0.0.1.
 type Binding struct {

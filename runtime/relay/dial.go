@@ -22,19 +22,19 @@ const (
 	sourcePortTries = 8
 )
 
-// dial connects to a frontend on behalf of a client that has dialed an address of the host.
-func (s *server) dial(network string, client, dialed netip.Addr, target netip.AddrPort) (net.Conn, error) {
-	source := s.sourceFor(client, dialed)
+// dial connects to the target of a port on behalf of a client that has dialed an address of the host.
+func (s *server) dial(network string, client, dialed netip.Addr, p Port) (net.Conn, error) {
+	source := s.sourceFor(client, dialed, p)
 	if source == client {
 		for range sourcePortTries {
 			port := firstSourcePort + s.lastPort.Add(1)%sourcePorts
-			conn, err := dialFrom(network, netip.AddrPortFrom(source, uint16(port)), target)
+			conn, err := dialFrom(network, netip.AddrPortFrom(source, uint16(port)), p.Target)
 			if !errors.Is(err, unix.EADDRINUSE) && !errors.Is(err, unix.EADDRNOTAVAIL) {
 				return conn, err
 			}
 		}
 	}
-	return dialFrom(network, netip.AddrPortFrom(source, 0), target)
+	return dialFrom(network, netip.AddrPortFrom(source, 0), p.Target)
 }
 
 // dialFrom connects from an address that need not be the host's.

@@ -255,7 +255,7 @@ func configOf(pairs ...string) Config {
 	cfg := Config{Host: hostAddr, Local: blockAddr}
 	for i := 0; i < len(pairs); i += 2 {
 		for _, udp := range []bool{false, true} {
-			cfg.Ports = append(cfg.Ports, Port{Socket{netip.MustParseAddrPort(pairs[i]), udp}, netip.MustParseAddrPort(pairs[i+1])})
+			cfg.Ports = append(cfg.Ports, Port{Socket: Socket{netip.MustParseAddrPort(pairs[i]), udp}, Target: netip.MustParseAddrPort(pairs[i+1])})
 		}
 	}
 	return cfg

@@ -17,7 +17,7 @@ import (
 	"slices"
 )
 
-// A Config tells a relay what to serve. It is sent to the relays of other builds too.
+// A Config lists what a relay serves. It is sent to the relays of other builds too.
 type Config struct {
 	Ports []Port
 	// Held, if valid, accepts the TCP connections that the table has redirected. Each goes on to its original
@@ -41,6 +41,8 @@ func (c *Config) equal(o *Config) bool {
 type Port struct {
 	Socket
 	Target netip.AddrPort
+	// HostIsLocal makes IPv4 clients on loopback come from Config.Local, which is never a public address.
+	HostIsLocal bool
 }
 
 // A Socket is an address on which the relay listens.

@@ -94,7 +94,7 @@ func (s *server) listen(p Port) error {
 			return err
 		}
 		s.open[p] = conn
-		s.active.Go(func() { s.serveUDP(conn.(*net.UDPConn), p.Target) })
+		s.active.Go(func() { s.serveUDP(conn.(*net.UDPConn), p) })
 		return nil
 	}
 
@@ -105,7 +105,7 @@ func (s *server) listen(p Port) error {
 		return err
 	}
 	s.open[p] = listener
-	s.active.Go(func() { s.serveTCP(listener.(*net.TCPListener), p.Target) })
+	s.active.Go(func() { s.serveTCP(listener.(*net.TCPListener), p) })
 	return nil
 }
 

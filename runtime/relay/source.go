@@ -5,11 +5,9 @@ import (
 	"net/netip"
 	"slices"
 	"sync"
-)
 
-// StandInRange has the source addresses for IPv6 visitors. It is reserved by RFC 1112, so no host has one of
-// them, and it lies in the part that the fewest programs take for private.
-var StandInRange = netip.MustParsePrefix("248.0.0.0/6")
+	"github.com/skein-dev/skein/internal/composenet"
+)
 
 // visitorBits is the prefix length of one visitor's network. A visitor can use any address in it.
 const visitorBits = 64
@@ -20,7 +18,7 @@ const maxVisitors = 1 << 16
 // StandIn returns the address for an IPv6 visitor. It is the same on all nodes.
 func StandIn(visitor netip.Addr) netip.Addr {
 	sum := sha256.Sum256(networkOf(visitor).Addr().AsSlice())
-	sum[0] = StandInRange.Addr().As4()[0] | sum[0]&(0xff>>StandInRange.Bits())
+	sum[0] = composenet.StandInRange.Addr().As4()[0] | sum[0]&(0xff>>composenet.StandInRange.Bits())
 	return netip.AddrFrom4([4]byte(sum[:4]))
 }
 
@@ -32,9 +30,11 @@ func isLocal(client, dialed netip.Addr) bool {
 }
 
 // sourceFor returns the address from which the relay connects for a client.
-func (s *server) sourceFor(client, dialed netip.Addr) netip.Addr {
+func (s *server) sourceFor(client, dialed netip.Addr, p Port) netip.Addr {
 	cfg := s.config.Load()
 	switch {
+	case client.IsLoopback() && p.HostIsLocal:
+		return cfg.Local
 	case client.Is4() && client.IsLoopback():
 		return cfg.Host
 	case client.Is4():

@@ -5,6 +5,8 @@ import (
 	"net/netip"
 	"slices"
 	"testing"
+
+	"github.com/skein-dev/skein/internal/composenet"
 )
 
 func TestSourceFor(t *testing.T) {
@@ -23,9 +25,14 @@ func TestSourceFor(t *testing.T) {
 		"2001:db8:2::7":   StandIn(netip.MustParseAddr("2001:db8:2::1")).String(),
 		"2001:db8:1:1::7": StandIn(netip.MustParseAddr("2001:db8:1:1::")).String(),
 	} {
-		if got := s.sourceFor(netip.MustParseAddr(client), netip.MustParseAddr(dialed)); got.String() != want {
+		if got := s.sourceFor(netip.MustParseAddr(client), netip.MustParseAddr(dialed), Port{}); got.String() != want {
 			t.Errorf("source for %s = %s, want %s", client, got, want)
 		}
+	}
+
+	loopback := netip.MustParseAddr("127.0.0.1")
+	if got := s.sourceFor(loopback, loopback, Port{HostIsLocal: true}); got.String() != local {
+		t.Errorf("with HostIsLocal, source for %s = %s, want %s", loopback, got, local)
 	}
 }
 
@@ -39,8 +46,8 @@ func TestStandInsSpreadOverTheirRange(t *testing.T) {
 		var b [16]byte
 		_, _ = random.Read(b[:])
 		addr := StandIn(netip.AddrFrom16(b))
-		if !StandInRange.Contains(addr) {
-			t.Fatalf("%s is outside %s", addr, StandInRange)
+		if !composenet.StandInRange.Contains(addr) {
+			t.Fatalf("%s is outside %s", addr, composenet.StandInRange)
 		}
 		seen[addr] = true
 	}

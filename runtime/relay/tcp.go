@@ -18,14 +18,14 @@ const MaxWaiting = 2048
 // acceptRetryDelay follows a failure such as the lack of file descriptors.
 const acceptRetryDelay = 100 * time.Millisecond
 
-// serveTCP relays the connections of a listener until it is closed. If target is invalid, each goes to its
-// original destination.
-func (s *server) serveTCP(listener *net.TCPListener, target netip.AddrPort) {
+// serveTCP relays the connections of a listener until it is closed. If the port has no target, each goes to
+// its original destination.
+func (s *server) serveTCP(listener *net.TCPListener, p Port) {
 	for {
 		client, err := listener.AcceptTCP()
 		switch {
 		case err == nil:
-			s.active.Go(func() { s.relayTCP(client, target) })
+			s.active.Go(func() { s.relayTCP(client, p) })
 		case errors.Is(err, net.ErrClosed):
 			return
 		default:
@@ -34,14 +34,14 @@ func (s *server) serveTCP(listener *net.TCPListener, target netip.AddrPort) {
 	}
 }
 
-func (s *server) relayTCP(client *net.TCPConn, target netip.AddrPort) {
-	defer client.Close()
-	service, err := s.connect(client, target)
+func (s *server) relayTCP(client *net.TCPConn, p Port) {
+	defer func() { _ = client.Close() }() // pass has reported any failure
+	service, err := s.connect(client, p)
 	if err != nil {
 		reset(client)
 		return
 	}
-	defer service.Close()
+	defer func() { _ = service.Close() }()
 
 	var wg sync.WaitGroup
 	wg.Go(func() { pass(service, client) })
@@ -51,7 +51,7 @@ func (s *server) relayTCP(client *net.TCPConn, target netip.AddrPort) {
 
 var errTooManyWaiting = errors.New("too many connections are waiting")
 
-func (s *server) connect(client *net.TCPConn, target netip.AddrPort) (*net.TCPConn, error) {
+func (s *server) connect(client *net.TCPConn, p Port) (*net.TCPConn, error) {
 	select {
 	case s.waiting <- struct{}{}:
 		defer func() { <-s.waiting }()
@@ -61,13 +61,13 @@ func (s *server) connect(client *net.TCPConn, target netip.AddrPort) (*net.TCPCo
 	}
 
 	var err error
-	if !target.IsValid() {
-		if target, err = originalDestination(client); err != nil {
+	if !p.Target.IsValid() {
+		if p.Target, err = originalDestination(client); err != nil {
 			return nil, err
 		}
 	}
 
-	conn, err := s.dial("tcp4", addrOf(client.RemoteAddr()), addrOf(client.LocalAddr()), target)
+	conn, err := s.dial("tcp4", addrOf(client.RemoteAddr()), addrOf(client.LocalAddr()), p)
 	if err != nil {
 		return nil, err
 	}

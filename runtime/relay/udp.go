@@ -31,8 +31,8 @@ type udpSession struct {
 	dialed netip.Addr
 }
 
-// serveUDP relays datagrams between the clients of a socket and the target, until the socket is closed.
-func (s *server) serveUDP(clients *net.UDPConn, target netip.AddrPort) {
+// serveUDP relays datagrams between the clients of a port and its target, until the socket is closed.
+func (s *server) serveUDP(clients *net.UDPConn, p Port) {
 	sessions := lru.NewWithEvictionFunc(maxUDPSessions, func(_ lru.Key, conn any) {
 		_ = conn.(*net.UDPConn).Close() // it may be closed already
 	})
@@ -55,7 +55,7 @@ func (s *server) serveUDP(clients *net.UDPConn, target netip.AddrPort) {
 		}
 		sessions.Remove(session)
 
-		conn, err := s.dial("udp4", client.Addr(), session.dialed, target)
+		conn, err := s.dial("udp4", client.Addr(), session.dialed, p)
 		if err != nil {
 			continue
 		}
@@ -76,7 +76,7 @@ func send(conn *net.UDPConn, data []byte) error {
 
 // relayReplies passes a session's replies to its client. It closes conn once that is idle or has failed.
 func (u udpSession) relayReplies(clients, conn *net.UDPConn) {
-	defer conn.Close()
+	defer func() { _ = conn.Close() }() // it may be closed already
 	raw, err := conn.SyscallConn()
 	if err != nil {
 		return

@@ -14,9 +14,9 @@ import (
 	"github.com/skein-dev/skein/agent/api/backend"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/projectnetwork"
+	"github.com/skein-dev/skein/internal/composenet"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 	"github.com/skein-dev/skein/proto/skein/v1/skeinv1connect"
-	"github.com/skein-dev/skein/runtime/relay"
 )
 
 const (
@@ -93,9 +93,9 @@ func (h *handler) ExplainVisitor(ctx context.Context, req *skeinv1.ExplainVisito
 	if !h.Cfg.Consensus.IsLeader() {
 		return nil, backend.ErrNotLeader
 	}
-	if addr, _ := netip.ParseAddr(req.GetAddress()); !relay.StandInRange.Contains(addr) {
+	if addr, _ := netip.ParseAddr(req.GetAddress()); !composenet.StandInRange.Contains(addr) {
 		return nil, backend.Errorf(connect.CodeInvalidArgument, backend.ExitUsage, `to check a site, run "skein explain https://HOST"`,
-			"%.45q is not in %s, whose addresses stand in for IPv6 visitors", req.GetAddress(), relay.StandInRange)
+			"%.45q is not in %s, whose addresses stand in for IPv6 visitors", req.GetAddress(), composenet.StandInRange)
 	}
 
 	var nodes []string

@@ -164,6 +164,7 @@ func TestServicesHaveAddressesInSubnet(t *testing.T) {
 		w.expectEqual("gateways", "map[10.64.0.1:172.18.0.1]", func() any { return subnets.Gateways })
 		for ends, want := range map[[2]string]string{
 			{"10.64.1.1", webPod}: "172.18.0.9", {"10.64.1.2", webPod}: "172.18.0.9", {webPod, "172.18.0.1"}: "172.18.0.2",
+			{webPod, "192.0.2.1"}: "172.18.0.2",
 		} {
 			key := loadbalancer.Ends{Client: netip.MustParseAddr(ends[0]), Server: netip.MustParseAddr(ends[1])}
 			w.expectEqual(fmt.Sprint("source of ", ends), want, func() any { return subnets.Sources[key] })
@@ -191,6 +192,11 @@ func TestRelayPorts(t *testing.T) {
 		published := publishedService()
 		w.put(names, published)
 		w.expectEqual("without IPv6", "127.0.0.1:80/TCP>192.0.2.1:80", w.relayPorts)
+
+		hostIsLocal := func() any { return w.relay.Config().Ports[0].HostIsLocal }
+		w.expectEqual("HostIsLocal outside a project", false, hostIsLocal)
+		w.put(project("default", composenet.ProjectSpec{Isolated: true}))
+		w.expectEqual("HostIsLocal in a project", true, hostIsLocal)
 
 		other := memberPod("blog", "app", "blog_default", corev1.ContainerPort{ContainerPort: 80, HostPort: 8081, HostIP: "127.0.0.1"})
 		w.startPod(other, blogPod)

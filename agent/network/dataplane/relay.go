@@ -81,10 +81,14 @@ func (m *model) relaysFor(namespace string) bool {
 // relayPorts returns the sorted ports of the relay. The caller holds mu.
 func (t *DataPlane) relayPorts() []relay.Port {
 	published := t.publishedPorts()
-	targets := map[relay.Socket]netip.AddrPort{}
+	ports := map[relay.Socket]relay.Port{}
 	add := func(addr netip.Addr, f loadbalancer.Frontend) {
 		socket := relay.Socket{Addr: netip.AddrPortFrom(addr, f.Port), UDP: f.Protocol == loadbalancer.UDP}
-		targets[socket] = netip.AddrPortFrom(cmp.Or(f.Addr, t.cfg.Address), f.Port)
+		ports[socket] = relay.Port{
+			Socket:      socket,
+			Target:      netip.AddrPortFrom(cmp.Or(f.Addr, t.cfg.Address), f.Port),
+			HostIsLocal: t.model.projects[published[f].namespace].UsesSubnets(), // like Docker's gateway
+		}
 	}
 
 	for f, p := range published {
@@ -104,12 +108,7 @@ func (t *DataPlane) relayPorts() []relay.Port {
 		}
 	}
 
-	var out []relay.Port
-	for socket, target := range targets {
-		out = append(out, relay.Port{Socket: socket, Target: target})
-	}
-	slices.SortFunc(out, func(a, b relay.Port) int { return strings.Compare(a.String(), b.String()) })
-	return out
+	return slices.SortedFunc(maps.Values(ports), func(a, b relay.Port) int { return strings.Compare(a.String(), b.String()) })
 }
 
 // targetOfBinding returns the frontend of a namespace to which an IPv6 port leads.
@@ -123,7 +122,7 @@ func targetOfBinding(published map[loadbalancer.Frontend]publishedPort, namespac
 	return loadbalancer.Frontend{}, false
 }
 
-// updateRelay tells the relay its ports. The table must have their frontends. The caller holds mu.
+// updateRelay sends the relay its ports. The table must have their frontends. The caller holds mu.
 func (t *DataPlane) updateRelay() {
 	if t.cfg.Relay == nil {
 		return

@@ -94,7 +94,7 @@ func (t *DataPlane) subnets(aliases []loadbalancer.Alias) loadbalancer.Subnets {
 	roster := t.roster()
 	for _, l := range t.localPods {
 		if l.isMember() && t.model.projects[l.namespace].UsesSubnets() {
-			t.model.addGateways(&out, l.member())
+			t.model.addGateways(&out, l.member(), t.cfg.Address)
 			t.model.addSources(&out, l.member(), roster)
 		}
 	}
@@ -121,7 +121,8 @@ func (m *model) hostAliases() map[netip.Addr]netip.Addr {
 }
 
 // addGateways makes a local Pod and the host see each other as they did across Docker's bridge.
-func (m *model) addGateways(out *loadbalancer.Subnets, pod member) {
+func (m *model) addGateways(out *loadbalancer.Subnets, pod member, node netip.Addr) {
+	onOwnBridge := map[loadbalancer.Ends]netip.Addr{}
 	for _, network := range slices.Backward(pod.networks) { // the first network takes precedence
 		subnet := m.subnets[m.scope(pod.namespace, network)]
 		own := m.subnetAddr(pod.namespace, pod.service, network)
@@ -130,12 +131,15 @@ func (m *model) addGateways(out *loadbalancer.Subnets, pod member) {
 		}
 
 		out.Gateways[pod.addr] = subnet.Gateway
+		if subnet.Node == m.self {
+			onOwnBridge[loadbalancer.Ends{Client: pod.addr, Server: subnet.Gateway}] = own
+			out.Sources[loadbalancer.Ends{Client: pod.addr, Server: node}] = own
+		}
 		for _, host := range m.hostGateways {
-			if host == subnet.Gateway || host == m.origin(pod.namespace).HostGateway {
-				out.Sources[loadbalancer.Ends{Client: pod.addr, Server: host}] = own
-			}
+			out.Sources[loadbalancer.Ends{Client: pod.addr, Server: host}] = own
 		}
 	}
+	maps.Copy(out.Sources, onOwnBridge)
 }
 
 // addSources adds the addresses from which the other Pods on its networks connect to a local Pod.
