@@ -68,7 +68,7 @@ func (c *converter) describeContainer(s types.ServiceConfig) discovery.Container
 		out.NetworkMode = s.NetworkMode
 		out.Networks = []discovery.Network{{Name: s.NetworkMode}}
 	default:
-		for _, key := range attachedNetworks(s) {
+		for _, key := range c.attachedNetworks(s) {
 			config := cmp.Or(s.Networks[key], &types.ServiceNetworkConfig{})
 			out.Networks = append(out.Networks, discovery.Network{Name: c.networkName(key), Aliases: config.Aliases})
 		}

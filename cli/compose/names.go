@@ -110,7 +110,7 @@ func (c *converter) expose(p *pod) {
 // network.
 func (c *converter) annotateNames(s types.ServiceConfig, annotations object) {
 	var names, addresses []string
-	for _, key := range attachedNetworks(s) {
+	for _, key := range c.attachedNetworks(s) {
 		network := c.networkName(key)
 		for _, name := range namesOn(s, key) {
 			names = append(names, network+"/"+name)
@@ -142,7 +142,7 @@ func namesOn(s types.ServiceConfig, network string) []string {
 // give it in links. Pods that are not on any Compose network resolve these names.
 func (c *converter) allNames(s types.ServiceConfig) []string {
 	var all []string
-	for _, network := range attachedNetworks(s) {
+	for _, network := range c.attachedNetworks(s) {
 		all = append(all, namesOn(s, network)...)
 	}
 	for _, other := range c.project.Services {
@@ -173,7 +173,7 @@ func (p *pod) network(spec object) {
 		return
 	}
 	var networks, aliases []string
-	for _, key := range attachedNetworks(s) {
+	for _, key := range p.c.attachedNetworks(s) {
 		networks = append(networks, p.c.networkName(key))
 	}
 	for _, alias := range sortedKeys(links) {
@@ -257,7 +257,7 @@ func (p *pod) links(s types.ServiceConfig) map[string]string {
 	case len(s.ExternalLinks) == 0:
 	case !p.resolvesNetworks():
 		p.c.refuse(at, "configure the application to connect to SERVICE.PROJECT instead", "external_links is not supported with network_mode: host, or while some nodes run an older build")
-	case !slices.ContainsFunc(attachedNetworks(s), p.c.isShared):
+	case !slices.ContainsFunc(p.c.attachedNetworks(s), p.c.isShared):
 		p.c.warn(at, "external_links: the linked container must be a service in this cluster, on an external network that %s also joins", s.Name)
 	}
 	return links

@@ -16,9 +16,15 @@ import (
 // networksOf returns the keys of the networks that a service is attached to in the file.
 func networksOf(s types.ServiceConfig) []string { return sortedKeys(s.Networks) }
 
+// BridgeKey is the key of the network that stands in for Docker's default bridge within a project.
+const BridgeKey = "default-bridge"
+
 // attachedNetworks returns the keys of the networks on which a service resolves names, ordered by
-// priority. A service with "network_mode: bridge" uses the default network.
-func attachedNetworks(s types.ServiceConfig) []string {
+// priority.
+func (c *converter) attachedNetworks(s types.ServiceConfig) []string {
+	if s.NetworkMode == composenet.DefaultBridge && c.net != nil && !c.predatesIsolation() {
+		return []string{BridgeKey}
+	}
 	if len(s.Networks) == 0 {
 		return []string{"default"}
 	}
@@ -235,9 +241,8 @@ func (c *converter) publishedPolicy(s types.ServiceConfig) {
 // egressPolicy limits a service whose networks are all internal to those networks, and closes one without a
 // network.
 func (c *converter) egressPolicy(s types.ServiceConfig) {
-	app := objectName(s.Name)
 	if s.NetworkMode == "none" {
-		c.policy(c.sources.at("services", s.Name, "network_mode"), app+"-closed", object{"app": app}, object{"policyTypes": []any{"Ingress", "Egress"}})
+		c.confine(s, "network_mode", closedSuffix, object{"policyTypes": []any{"Ingress", "Egress"}})
 		return
 	}
 	if !c.isSealed(s) {
@@ -248,6 +253,25 @@ func (c *converter) egressPolicy(s types.ServiceConfig) {
 	for _, key := range networksOf(s) {
 		peers = append(peers, c.peers(key)...)
 	}
-	c.policy(c.sources.at("services", s.Name, "networks"), app+composenet.SealedSuffix, object{"app": app},
-		object{"policyTypes": []any{"Egress"}, "egress": []any{object{"to": peers}}})
+	c.confine(s, "networks", composenet.SealedSuffix, object{"policyTypes": []any{"Egress"}, "egress": []any{object{"to": peers}}})
+}
+
+// OneOffOf is the label that replaces "app" on a one-off Pod, which must not count as a replica.
+const OneOffOf = "compose.skein.dev/one-off-of"
+
+// These follow the name of a service in those of its NetworkPolicies.
+const (
+	closedSuffix = "-closed"
+	oneOffSuffix = "-run" // after another suffix
+)
+
+// confine adds the policies that apply rules to the replicas of a service and to its one-off Pods. key is the
+// service's key that calls for them.
+func (c *converter) confine(s types.ServiceConfig, key, suffix string, rules object) {
+	app := objectName(s.Name)
+	at := c.sources.at("services", s.Name, key)
+	c.policy(at, app+suffix, object{"app": app}, rules)
+	if c.net != nil {
+		c.policy(at, app+suffix+oneOffSuffix, object{OneOffOf: app}, rules)
+	}
 }

@@ -3,6 +3,8 @@ package compose
 import (
 	"slices"
 	"strings"
+
+	"github.com/skein-dev/skein/internal/composenet"
 )
 
 // OrphanSelector returns a label selector for the objects that may be pruned once they are removed
@@ -49,7 +51,8 @@ func (m *Manifest) BelongsToService(kind, name string) bool {
 		if slices.Contains(m.obsoletePolicies, name) {
 			return true
 		}
-		for _, rule := range []string{"-published", "-closed", "-internal", routerSuffix} {
+		name = strings.TrimSuffix(name, oneOffSuffix)
+		for _, rule := range []string{publishedSuffix, closedSuffix, composenet.SealedSuffix, routerSuffix} {
 			if service, ok := strings.CutSuffix(name, rule); ok && m.HasActive(service) {
 				return true
 			}

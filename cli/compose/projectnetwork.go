@@ -133,7 +133,7 @@ func (c *converter) declareNetworks() {
 		if !hasOwnNetworks(s) {
 			continue
 		}
-		for _, key := range attachedNetworks(s) {
+		for _, key := range c.attachedNetworks(s) {
 			name := c.networkName(key)
 			n.networks[objectName(s.Name)] = append(n.networks[objectName(s.Name)], name)
 			if n.Spec.Network(name) == nil {
@@ -163,7 +163,7 @@ func (c *converter) declareNetwork(key string) composenet.Network {
 	}
 
 	members := slices.DeleteFunc(c.allServices(), func(s types.ServiceConfig) bool {
-		return !hasOwnNetworks(s) || !slices.Contains(attachedNetworks(s), key)
+		return !hasOwnNetworks(s) || !slices.Contains(c.attachedNetworks(s), key)
 	})
 	for _, s := range members {
 		if config := s.Networks[key]; config != nil {
@@ -198,8 +198,7 @@ func (c *converter) subnetOf(key string) (netip.Prefix, netip.Addr) {
 		return subnet, gateway
 	}
 
-	// A service with "network_mode: bridge" is on the default network, which Docker has not created for it.
-	if d := c.originBridge(); d != nil && key == "default" && !c.used(key) {
+	if d := c.originBridge(); d != nil && key == BridgeKey {
 		return d.Subnet, d.Gateway
 	}
 	copied := c.copiedNetwork(key)

@@ -121,10 +121,10 @@ func TestIsolationReplacesTheIngressPolicies(t *testing.T) {
 	before := mustConvert(t, networkOptions(tieredFile, nil))
 	after := mustConvert(t, networkOptions(tieredFile, &StoredNetwork{HasWorkloads: true}))
 
-	if diff := cmp.Diff([]string{"batch-closed", "db-internal"}, namesOfKind(after, "NetworkPolicy")); diff != "" {
+	if diff := cmp.Diff([]string{"batch-closed", "batch-closed-run", "db-internal", "db-internal-run"}, namesOfKind(after, "NetworkPolicy")); diff != "" {
 		t.Errorf("policies (-want +got):\n%s", diff)
 	}
-	for _, name := range namesOfKind(before, "NetworkPolicy") {
+	for _, name := range slices.Concat(namesOfKind(before, "NetworkPolicy"), namesOfKind(after, "NetworkPolicy")) {
 		if !after.BelongsToService("networkpolicy", name) {
 			t.Errorf("an apply would leave the policy %s behind", name)
 		}
@@ -151,7 +151,7 @@ func TestNewProjectGetsTheFactsOfDockersNetworks(t *testing.T) {
 		{Name: "local", Subnet: prefixOf("172.18.0.0/16"), Gateway: addrOf("172.18.0.1")},
 		{Name: "sealed", Subnet: prefixOf("172.19.0.0/16"), Gateway: addrOf("172.19.0.1")},
 		{Name: "shop_back", Subnet: prefixOf("172.30.0.0/24"), Gateway: addrOf("172.30.0.1"), Addresses: map[string]netip.Addr{"db": addrOf("172.30.0.9")}},
-		{Name: "shop_default"},
+		{Name: "shop_default-bridge"},
 		{Name: "shop_front"},
 	}}
 	if diff := cmp.Diff(want, m.Network.Spec, equateNets); diff != "" {

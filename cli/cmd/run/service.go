@@ -224,6 +224,9 @@ func (p *podOverrides) manifest(service map[string]any, namespace string) (docum
 	objSpec["restartPolicy"] = "Never"
 
 	labels, _ := output.Field(template, "metadata", "labels").(map[string]any)
+	if app, labeled := labels["app"]; labeled && labels[compose.PartOf] == namespace {
+		labels[compose.OneOffOf] = app // for the NetworkPolicies that confine the service
+	}
 	selector, _ := output.Field(service, "spec", "selector", "matchLabels").(map[string]any)
 	maps.DeleteFunc(labels, func(key string, _ any) bool {
 		_, inSelector := selector[key]

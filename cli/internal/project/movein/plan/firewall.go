@@ -60,7 +60,8 @@ func (f *Firewall) translates(at endpoint) bool {
 type endpoint struct {
 	bridge     string
 	address    netip.Prefix // the subnet, if the container is stopped and has no fixed address
-	isAssigned bool         // the container has the address now
+	gateway    netip.Addr
+	isAssigned bool // the container has the address now
 	hasIPv6    bool
 }
 
@@ -78,6 +79,7 @@ func endpointOf(in *Input, c dockerengine.Container) (endpoint, bool) {
 
 		settings := attached[name]
 		at := endpoint{bridge: bridgeOf(n), address: subnetOf(n), isAssigned: settings.IPAddress.IsValid(), hasIPv6: n.EnableIPv6}
+		at.gateway = dockerengine.DescribeNetwork(n, in.Node).Gateway
 		addr := settings.IPAddress
 		if settings.IPAMConfig != nil {
 			addr = cmp.Or(addr, settings.IPAMConfig.IPv4Address)
@@ -177,8 +179,9 @@ func (p *Project) checkFirewall(in *Input) {
 			t.checkPort(service, at, b)
 		}
 		if usesHost {
-			t.checkHostAccess(service, at, hostGateway(in))
+			t.checkHostGateway(service, at, hostGateway(in))
 		}
+		t.checkHostPorts(at)
 		t.noteBlockedDestinations(at, destinations)
 	}
 }
@@ -228,9 +231,11 @@ func (t *tracer) checkPort(service string, at endpoint, b binding) {
 		return
 	}
 
-	coversIPv6 := !b.address.Is4()
-	if coversIPv6 && at.hasIPv6 && RestrictsDocker(t.IP6Tables) {
-		p.refuse(fmt.Sprintf(`publish the port only over IPv4, as "0.0.0.0:%d:%d/%s"`, b.published, b.target, b.protocol),
+	// Docker forwards such a port to the container's IPv6 address, at which many programs do not listen.
+	forwardsIPv6 := !b.address.Is4() && at.hasIPv6
+	onlyIPv4 := fmt.Sprintf(`publish the port only over IPv4, as "0.0.0.0:%d:%d/%s"`, b.published, b.target, b.protocol)
+	if forwardsIPv6 && RestrictsDocker(t.IP6Tables) {
+		p.refuse(onlyIPv4,
 			"ip6tables has rules in DOCKER-USER, which would not protect port %s of %s: skein relays IPv6 connections, so they pass INPUT", b, service)
 	}
 
@@ -261,12 +266,21 @@ func (t *tracer) checkPort(service string, at endpoint, b binding) {
 	case b.answersAt(uplink) && !visits[0].docker.Passes:
 		p.restrict(b)
 	}
+
+	if p.restricts(b) && forwardsIPv6 {
+		p.refuse(onlyIPv4, "the firewall restricts port %s of %s only over IPv4, and skein would answer IPv6 visitors even if the program does not", b, service)
+	}
 }
 
+func (b binding) port() composenet.Port {
+	return composenet.Port{Number: b.published, Protocol: strings.ToUpper(b.protocol)}
+}
+
+func (p *Project) restricts(b binding) bool { return slices.Contains(p.Restricted, b.port()) }
+
 func (p *Project) restrict(b binding) {
-	port := composenet.Port{Number: b.published, Protocol: strings.ToUpper(b.protocol)}
-	if !slices.Contains(p.Restricted, port) {
-		p.Restricted = append(p.Restricted, port)
+	if !p.restricts(b) {
+		p.Restricted = append(p.Restricted, b.port())
 		p.note("the firewall restricts port %s, so it opens on no other node", b)
 	}
 }
@@ -290,38 +304,5 @@ func (t *tracer) noteBlockedDestinations(at endpoint, destinations []netip.Prefi
 	}
 	if len(blocked) > 0 {
 		t.project.note("the firewall blocks its connections to %s, but not those of Pods; a NetworkPolicy can block them", abbreviate(blocked))
-	}
-}
-
-// checkHostAccess refuses a service that would lose access to ports of the host. The firewall sees the
-// address of its Pod, not the one that it has in Docker's subnet.
-func (t *tracer) checkHostAccess(service string, at endpoint, gateway netip.Prefix) {
-	var commands, names []string
-	var blocker packetfilter.Filter
-	for _, protocol := range []string{"tcp", "udp"} {
-		for _, ports := range append([]string{""}, packetfilter.Ports(t.filters)...) {
-			first, _, _ := strings.Cut(ports, "-")
-			number, _ := strconv.ParseUint(first, 10, 16) // 0 stands for all other ports
-			packet := packetfilter.Packet{In: at.bridge, From: at.address, To: gateway, Protocol: protocol, Port: uint16(number)}
-			inDocker := t.path(packet).Decide()
-			packet.In = packetfilter.PodLink
-			packet.From = t.Pods
-			inSkein := t.path(packet).Decide()
-			if !inDocker.Passes || inSkein.Passes {
-				continue
-			}
-
-			blocker = inSkein.Filter
-			names = append(names, cmp.Or(ports, "any port")+"/"+protocol)
-			commands = append(commands, hostRule(blocker, packet, ports))
-			if ports == "" {
-				break
-			}
-		}
-	}
-
-	if len(commands) > 0 {
-		t.project.refuse(commandHint(commands, !blocker.Has("ufw-user-input")),
-			"%s uses host-gateway, and the firewall admits Docker's subnet but not Pods to: %s", service, strings.Join(names, ", "))
 	}
 }

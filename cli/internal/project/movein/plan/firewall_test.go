@@ -204,10 +204,34 @@ func TestHostGatewayNeedsARuleForPods(t *testing.T) {
 		s.container("blog-web-1").HostConfig.ExtraHosts = []string{"host.docker.internal:host-gateway"}
 		return s.plan(t)
 	}
-	const fromDocker = "-A ufw-user-input -s 172.16.0.0/12 -p tcp -m tcp --dport 5432 -j ACCEPT\n"
+	const fromDocker = "-A ufw-user-input -s 172.16.0.0/12 -d 172.17.0.1/32 -p tcp -m tcp --dport 5432 -j ACCEPT\n"
 
 	expectText(t, plan(fromDocker), "but not Pods to: 5432/tcp", "ufw prepend allow from 10.64.0.0/12 to 172.17.0.1 port 5432 proto tcp")
 	expectMove(t, plan(fromDocker+"-A ufw-user-input -s 10.64.0.0/12 -d 172.17.0.1/32 -p tcp -m tcp --dport 5432 -j ACCEPT\n"), nil, false)
+}
+
+func TestRuleForDockersSubnetNeedsOneForPods(t *testing.T) {
+	t.Parallel()
+	plan := func(rules string) *Plan { return newFirewalledServer(t, rules+dockerNAT).plan(t) }
+	const fromDocker = "-A ufw-user-input -s 172.16.0.0/12 -p tcp -m tcp --dport 5432 -j ACCEPT\n"
+
+	expectText(t, plan(fromDocker), "stays in Docker", "but not Pods to these ports of the host: 5432/tcp",
+		"ufw prepend allow from 10.64.0.0/12 to 203.0.113.1 port 5432 proto tcp", "ufw prepend allow from 10.64.0.0/12 to 172.18.0.1 port 5432 proto tcp")
+	expectMove(t, plan(fromDocker+"-A ufw-user-input -s 10.64.0.0/12 -p tcp -m tcp --dport 5432 -j ACCEPT\n"), nil, false)
+
+	allPorts := plan("-A ufw-user-input -i br-+ -j ACCEPT\n")
+	expectMove(t, allPorts, nil, false)
+	expectText(t, allPorts, "if it uses one, admit 10.64.0.0/12 to that port")
+}
+
+func TestRestrictedPortMustNotGainIPv6(t *testing.T) {
+	t.Parallel()
+	s := newFirewalledServer(t, ufwDocker+dockerNAT)
+	n := s.Networks["blog_default"]
+	n.EnableIPv6 = true
+	s.Networks[n.Name] = n
+
+	expectText(t, s.plan(t), "stays in Docker", "restricts port 8081 of web only over IPv4", `"0.0.0.0:8081:8080/tcp"`)
 }
 
 func TestPlanNamesBlockedDestinations(t *testing.T) {

@@ -78,8 +78,8 @@ func (c *Candidate) addresses() []composenet.Network {
 				if endpoint == nil || !endpoint.IPAddress.IsValid() {
 					continue
 				}
-				if name == composenet.DefaultBridge { // skein puts such a service on the default network
-					name = c.Name + "_default"
+				if name == composenet.DefaultBridge {
+					name = c.Name + "_" + compose.BridgeKey
 				}
 
 				if spec.Network(name) == nil {
