@@ -60,7 +60,8 @@ var dockerTable = []row{
 
 	// The host's program, and other machines.
 	{"api", "host.docker.internal", "subnet of shop_default"},
-	{"proxy", "gateway@edge", "fixed address"},
+	{"proxy", "gateway@edge h1:7001", "fixed address"},
+	{"blog", "h1:7001", "subnet of blog_default"},
 	{"web", "gateway@edge", "subnet of edge"},
 	{withEgress, "neighbor visitor", "server"},
 }
@@ -114,6 +115,9 @@ var differencesDuringMove = []row{
 var differencesElsewhere = []row{
 	// A gateway's address exists only on the original node, where the host's programs are.
 	{"proxy web", "gateway@edge", closed},
+
+	// On another node, a service reaches the host's programs as any other machine does.
+	{"proxy", "h1:7001", "server"},
 
 	// The host is now another node, and appears as the gateway at every address.
 	{"h1", "h1:8000", "gateway of edge"},

@@ -28,6 +28,16 @@ func TestMoveKeepsNetworkTable(t *testing.T) {
 		s.expectClusterTable(inSkein)
 	})
 
+	s.stage("one-off Pods", func() {
+		probe := " -- probe 3s 200ms tcp/db:7001 tcp/" + neighborAddress + ":7001"
+		s.run(0, "cd shop && skein run -T api"+probe, ":7001 db 172.", ":7001 neighbor ")
+
+		sealed := s.run(0, "cd books && skein run -T ledger"+probe, ":7001 db 172.30.1.")
+		if strings.Contains(sealed, ":7001 neighbor ") {
+			s.Error("a one-off Pod has left its internal network")
+		}
+	})
+
 	s.stage("a reboot", func() {
 		s.neverMoreOpen(func() {
 			s.reboot()
