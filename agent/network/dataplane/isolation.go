@@ -64,27 +64,29 @@ func outsideOf(p netip.Prefix) []netip.Prefix {
 
 // class returns what a Pod admits. Its name is unique among the local Pods, unless they admit the same.
 func (r *projectRules) class(l localPod, added loadbalancer.Class) loadbalancer.Class {
-	ports := r.openPorts(l)
+	ports, ipv6Only := r.openPorts(l)
 	c := loadbalancer.Class{
-		Name:  fmt.Sprintf("project %v %v %s", l.networks, ports, added.Name),
+		Name:  fmt.Sprintf("project %v %v %v %s", l.networks, ports, ipv6Only, added.Name),
 		Rules: append([]loadbalancer.Rule{r.common, {Peers: r.roster.on(l.networks)}}, added.Rules...),
 	}
 	if len(ports) > 0 {
 		c.Rules = append(c.Rules, loadbalancer.Rule{Nets: anywhere, Ports: ports})
 	}
+	if len(ipv6Only) > 0 {
+		c.Rules = append(c.Rules, loadbalancer.Rule{Nets: []netip.Prefix{composenet.StandInRange}, Ports: ipv6Only})
+	}
 	return c
 }
 
-// openPorts returns the sorted ports of a Pod that admit all clients. A port that is published only on
-// loopback does not.
-func (r *projectRules) openPorts(l localPod) []loadbalancer.PortRange {
+// openPorts returns the sorted ports of a Pod that admit all clients, and those that admit only IPv6
+// visitors. A port that is published only on 127.0.0.1 is among neither.
+func (r *projectRules) openPorts(l localPod) (all, ipv6Only []loadbalancer.PortRange) {
 	// A release from before the isolation may publish ports of a service whose networks are all internal.
 	sealed := r.policies[state.Key{Kind: object.KindResolvedNetworkPolicy, Namespace: l.namespace, Name: l.labels[labelService] + composenet.SealedSuffix}] != nil
 
-	var out []loadbalancer.PortRange
 	for f, port := range l.hostPorts {
 		if !f.Addr.IsLoopback() && !sealed {
-			out = append(out, loadbalancer.PortRange{Protocol: f.Protocol, First: port, Last: port})
+			all = append(all, loadbalancer.PortRange{Protocol: f.Protocol, First: port, Last: port})
 		}
 	}
 	for _, s := range r.services[l.namespace] {
@@ -92,16 +94,25 @@ func (r *projectRules) openPorts(l localPod) []loadbalancer.PortRange {
 			continue
 		}
 		for i := range s.Spec.Ports {
-			if port, ok := l.targetOf(&s.Spec.Ports[i]); ok {
-				out = append(out, port)
+			port, exists := l.targetOf(&s.Spec.Ports[i])
+			switch {
+			case !exists:
+			case s.ipv6Only[hostFrontend(&s.Spec.Ports[i])]:
+				ipv6Only = append(ipv6Only, port)
+			default:
+				all = append(all, port)
 			}
 		}
 	}
+	return sortPorts(all), sortPorts(ipv6Only)
+}
 
-	slices.SortFunc(out, func(a, b loadbalancer.PortRange) int {
+// sortPorts sorts ports in place, and removes duplicates.
+func sortPorts(ports []loadbalancer.PortRange) []loadbalancer.PortRange {
+	slices.SortFunc(ports, func(a, b loadbalancer.PortRange) int {
 		return cmp.Or(cmp.Compare(a.Protocol, b.Protocol), cmp.Compare(a.First, b.First))
 	})
-	return slices.Compact(out)
+	return slices.Compact(ports)
 }
 
 // targetOf returns the port of the Pod to which a port of a Service leads.

@@ -80,6 +80,12 @@ func TestIsolatedProjectAdmits(t *testing.T) {
 		w.remove(publishedService())
 		w.expectAdmitted(blogPod, 80, false)
 
+		ipv6Only := publishedService()
+		ipv6Only.Annotations = map[string]string{composenet.AnnotationIPv6Only: "http"}
+		w.put(ipv6Only)
+		w.expectAdmitted("250.17.3.9", 80, true)
+		w.expectAdmitted(blogPod, 80, false)
+
 		sealing := &object.ResolvedNetworkPolicy{ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: "web" + composenet.SealedSuffix}}
 		w.put(publishedService(), sealing)
 		w.expectAdmitted(blogPod, 80, false)
@@ -173,6 +179,28 @@ func TestServicesHaveAddressesInSubnet(t *testing.T) {
 		shop.Spec.ClusterAddresses = true
 		w.put(shop)
 		w.expectEqual("with cluster addresses", "{map[] map[] map[]}", func() any { return w.table.Config().Subnets })
+	})
+}
+
+func TestInternalNetworkIsNotTheWayToTheHost(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		w := newFixture(t)
+		shop := project("default", composenet.ProjectSpec{Isolated: true})
+		for name, subnet := range map[string]string{"back": "172.18.0.0/16", "front": "172.19.0.0/16"} {
+			prefix := netip.MustParsePrefix(subnet)
+			gateway := prefix.Addr().Next()
+			spec := composenet.Docker{Name: name, Node: "n1", Subnet: prefix, Gateway: gateway, Internal: name == "back"}
+			w.put(&projectnetwork.DockerNetwork{ObjectMeta: metav1.ObjectMeta{Name: name}, Spec: spec})
+			shop.Status.Addresses = append(shop.Status.Addresses, composenet.Address{Network: name, Service: "web", Address: gateway.Next()})
+		}
+		w.put(shop)
+		w.startPod(memberPod("default", "web", "back,front"), webPod)
+
+		subnets := w.table.Config().Subnets
+		toNode := loadbalancer.Ends{Client: netip.MustParseAddr(webPod), Server: netip.MustParseAddr("192.0.2.1")}
+		w.expectEqual("gateways", "map[10.64.0.1:172.19.0.1]", func() any { return subnets.Gateways })
+		w.expectEqual("source toward the node", "172.19.0.2", func() any { return subnets.Sources[toNode] })
 	})
 }
 

@@ -122,8 +122,12 @@ func (m *model) hostAliases() map[netip.Addr]netip.Addr {
 
 // addGateways makes a local Pod and the host see each other as they did across Docker's bridge.
 func (m *model) addGateways(out *loadbalancer.Subnets, pod member, node netip.Addr) {
+	isInternal := func(network string) bool { return m.subnets[m.scope(pod.namespace, network)].Internal }
+	routed := slices.DeleteFunc(slices.Clone(pod.networks), isInternal)
+
+	// The first network that is not internal takes precedence, because it has the default route in Docker.
 	onOwnBridge := map[loadbalancer.Ends]netip.Addr{}
-	for _, network := range slices.Backward(pod.networks) { // the first network takes precedence
+	for _, network := range slices.Backward(slices.Concat(routed, pod.networks)) {
 		subnet := m.subnets[m.scope(pod.namespace, network)]
 		own := m.subnetAddr(pod.namespace, pod.service, network)
 		if !own.IsValid() || !subnet.Gateway.IsValid() {

@@ -28,6 +28,7 @@ func ScopeOf(network, namespace string, isCopy bool) Scope {
 type Subnet struct {
 	Prefix   netip.Prefix
 	Gateway  netip.Addr
+	Internal bool
 	Reserved []netip.Addr // by Docker's containers
 	Node     string       // whose host reaches the addresses; empty unless the network has moved from Docker
 }
@@ -38,7 +39,7 @@ func Subnets(projects []*ProjectNetwork, docker []*DockerNetwork, isCopy func(na
 	out := map[Scope]Subnet{}
 	for _, d := range docker {
 		if spec := &d.Spec; spec.Subnet.IsValid() && spec.Name != composenet.DefaultBridge {
-			out[Scope{Network: spec.Name}] = Subnet{Prefix: spec.Subnet, Gateway: spec.Gateway, Reserved: spec.Reserved, Node: spec.Node}
+			out[Scope{Network: spec.Name}] = Subnet{Prefix: spec.Subnet, Gateway: spec.Gateway, Internal: spec.Internal, Reserved: spec.Reserved, Node: spec.Node}
 		}
 	}
 
