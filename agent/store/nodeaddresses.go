@@ -51,7 +51,7 @@ func (s *Store) warnUnknownHostAddresses(spec *corev1.PodSpec) (out []string) {
 	for _, port := range ports {
 		if !slices.ContainsFunc(nodes, func(n *corev1.Node) bool { return slices.Contains(networking.OwnAddresses(n), port.Addr()) }) {
 			out = append(out, fmt.Sprintf("no node reports the address %s, so port %d answers only if the Pod happens to run on a host with that address; "+
-				"select that node, or remove the address", port.Addr(), port.Port()))
+				"select that node", port.Addr(), port.Port()))
 		}
 	}
 	return out

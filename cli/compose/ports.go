@@ -171,7 +171,7 @@ func (p *pod) bindHostPort(s types.ServiceConfig, b binding, entry object) {
 		entry["hostIP"] = b.addr.String()
 	}
 	if b.addr.IsValid() && !b.addr.IsLoopback() && (s.Deploy == nil || len(s.Deploy.Placement.Constraints) == 0) {
-		p.c.warn(b.at, "port %d is reachable only while %s runs on the node with the address %s; add the constraint node.hostname == NAME, or remove the address", b.port, s.Name, b.addr)
+		p.c.warn(b.at, "port %d is reachable only while %s runs on the node with the address %s; add the constraint node.hostname == NAME", b.port, s.Name, b.addr)
 	}
 }
 

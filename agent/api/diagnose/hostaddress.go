@@ -25,7 +25,7 @@ func (dg *Diagnoser) closedPort(p *corev1.Pod) (reason string, owner *corev1.Nod
 		owners := dg.nodesWith(port.Addr())
 		if len(owners) == 1 && owners[0].Name != p.Spec.NodeName && !dg.opens(owners[0].Name, port) {
 			return fmt.Sprintf("%s does not answer, because the address belongs to node %s and the Pod is on %s; "+
-				"restart the Pod when it can run on %[2]s, or remove the address from the port", port, owners[0].Name, p.Spec.NodeName), owners[0]
+				"restart the Pod when it can run on %[2]s", port, owners[0].Name, p.Spec.NodeName), owners[0]
 		}
 	}
 	return "", nil
