@@ -201,6 +201,8 @@ func (c *converter) checkFixedAddress(s types.ServiceConfig, key string, owners 
 	case hasSubnet && addr == gateway:
 		c.refuse(at, "", "ipv4_address: %s is the gateway of the network %s", addr, key)
 	case hasSubnet && subnet.Contains(addr):
+	case hasSubnet && len(c.project.Networks[key].Ipam.Config) == 1 && c.dockerNetwork(key) == nil:
+		c.refuse(at, "", "ipv4_address: %s is outside the subnet %s of the network %s", addr, subnet, key)
 	default:
 		c.warn(at, "ipv4_address: only services in this project can reach %s at %s, and the service itself "+
 			"cannot bind to that address", s.Name, addr)

@@ -318,6 +318,7 @@ func TestInvalidSubnetsAreRefused(t *testing.T) {
 		{"[a]", "{ipam: {config: [{subnet: 172.30.0.0}]}}", "is not a range"},
 		{"[a]", "{ipam: {config: [{subnet: 172.30.0.0/24, gateway: 172.31.0.1}]}}", "does not contain the gateway 172.31.0.1"},
 		{"{a: {ipv4_address: 172.30.0.1}}", "{ipam: {config: [{subnet: 172.30.0.0/24}]}}", "is the gateway"},
+		{"{a: {ipv4_address: 172.31.0.5}}", "{ipam: {config: [{subnet: 172.30.0.0/24}]}}", "is outside the subnet 172.30.0.0/24"},
 		{"[a]", "{driver_opts: {com.docker.network.bridge.host_binding_ipv4: localhost}}", "is not an IP address"},
 	} {
 		text := "services: {web: {image: web, ports: ['80:80'], networks: " + test.attached + "}}\nnetworks: {local: {external: true}, a: " + test.a + "}"

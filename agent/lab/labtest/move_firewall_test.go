@@ -61,7 +61,7 @@ func TestMoveKeepsUFWDocker(t *testing.T) {
 			s.Fatal("the visitor does not reach a port that ufw allows")
 		}
 
-		s.run(1, moveInCommand, "port 8081 of web is open to any address in Docker, but would be closed in skein", "--ctorigdstport 8081 -j ACCEPT")
+		s.run(1, moveInCommand, "port 8081 of web is open to the public in Docker, but would be closed in skein", "--ctorigdstport 8081 -j ACCEPT")
 		s.expectInDocker("notes")
 		s.sh("ufw route delete " + rule)
 	})

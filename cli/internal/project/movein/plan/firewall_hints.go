@@ -41,7 +41,11 @@ func (t *tracer) refuseDifference(service string, b binding, visits []visit, v v
 	if !t.isBypassed() && !lacksChains {
 		hint = commandHint(t.equalizingRules(blocked.Filter, b, visits), true)
 	}
-	t.project.refuse(hint, "port %s of %s "+effect+", because of %s", b, service, addressName(v.from), cause)
+	clients := "the public"
+	if v.from != packetfilter.Anywhere {
+		clients = addressName(v.from)
+	}
+	t.project.refuse(hint, "port %s of %s "+effect+", because of %s", b, service, clients, cause)
 }
 
 // equalizingRules returns the commands that give the visitors of a Pod the results that they have in Docker.

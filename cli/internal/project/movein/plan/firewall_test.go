@@ -101,7 +101,7 @@ func TestHintMakesTheFirewallTreatAProjectAlike(t *testing.T) {
 	}{
 		"the container's address": {
 			"-A DOCKER-USER -s 192.168.1.0/24 -j RETURN\n-A DOCKER-USER -d 172.18.0.2/32 -j DROP\n",
-			"closed to any address in Docker, but would be open in skein, because of the rule -A DOCKER-USER -d 172.18.0.2/32 -j DROP", restricted8081,
+			"closed to the public in Docker, but would be open in skein, because of the rule -A DOCKER-USER -d 172.18.0.2/32 -j DROP", restricted8081,
 		},
 		"the bridge":       {"-A DOCKER-USER -i eth0 -o br-+ -j DROP\n", "would be open in skein", restricted8081},
 		"one client":       {"-A DOCKER-USER -s 198.51.100.7/32 -d 172.16.0.0/12 -j DROP\n", "closed to 198.51.100.7 in Docker", nil},

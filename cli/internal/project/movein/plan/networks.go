@@ -114,6 +114,25 @@ func (p *Project) checkNetworks(in *Input) {
 				"the network %s has enable_ip_masquerade=false, but in skein its services would connect from the node's address", name)
 		}
 		p.checkNetworkName(in, name)
+		if name == composenet.DefaultBridge {
+			p.noteBridgeNeighbors(in)
+		}
+	}
+}
+
+// noteBridgeNeighbors names the other containers on Docker's default bridge, which skein does not share.
+func (p *Project) noteBridgeNeighbors(in *Input) {
+	var names []string
+	for _, c := range in.Containers {
+		_, attached := c.NetworkSettings.Networks[composenet.DefaultBridge]
+		if attached && c.State.Running && !hasContainer(p.Source, c) {
+			names = append(names, c.Name)
+		}
+	}
+
+	if len(names) > 0 {
+		slices.Sort(names)
+		p.note("on Docker's default bridge, it is cut off from %s; if they use each other, put them on an external network", abbreviate(names))
 	}
 }
 

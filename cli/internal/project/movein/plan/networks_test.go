@@ -95,6 +95,16 @@ func TestMoveKeepsSubnetsAndAddresses(t *testing.T) {
 	}
 }
 
+func TestPlanNamesNeighborsOnTheDefaultBridge(t *testing.T) {
+	t.Parallel()
+	s := newServer(t)
+	s.run("backup", "bridge")
+	s.container("blog-web-1").NetworkSettings.Networks["bridge"] = &network.EndpointSettings{}
+	s.addNetwork("bridge", 17, nil)
+
+	expectText(t, s.plan(t), "on Docker's default bridge, it is cut off from backup")
+}
+
 func TestInterruptedMoveKeepsTheStoredNetwork(t *testing.T) {
 	t.Parallel()
 	stored := composenet.ProjectSpec{
