@@ -60,8 +60,8 @@ var dockerTable = []row{
 
 	// The host's program, and other machines.
 	{"api", "host.docker.internal", "subnet of shop_default"},
-	{"proxy", "gateway@edge h1:7001", "fixed address"},
-	{"blog", "h1:7001", "subnet of blog_default"},
+	{"proxy", "gateway@edge h1:7002", "fixed address"},
+	{"blog", "h1:7002", "subnet of blog_default"},
 	{"web", "gateway@edge", "subnet of edge"},
 	{withEgress, "neighbor visitor", "server"},
 }
@@ -117,7 +117,7 @@ var differencesElsewhere = []row{
 	{"proxy web", "gateway@edge", closed},
 
 	// On another node, a service reaches the host's programs as any other machine does.
-	{"proxy", "h1:7001", "server"},
+	{"proxy", "h1:7002", "server"},
 
 	// The host is now another node, and appears as the gateway at every address.
 	{"h1", "h1:8000", "gateway of edge"},

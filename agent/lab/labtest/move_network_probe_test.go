@@ -63,7 +63,7 @@ func (s *networkServer) targets() []target {
 	return append(list,
 		target{"vpn:7100", "vpn:7100", "torrent", except(services, "torrent")},
 		target{"host.docker.internal", "host.docker.internal:7001", "host", services},
-		target{"h1:7001", publicAddress("h1") + ":7001", "host", []string{"blog", "proxy"}},
+		target{"h1:7002", publicAddress("h1") + ":7002", "host", []string{"blog", "proxy"}},
 		target{"gateway@edge", "172.30.0.1:7001", "host", []string{"proxy", "web"}},
 		target{"db@shop_default:7000", s.containers["db@shop_default"] + ":7000", "db", []string{"neighbor"}},
 		target{"neighbor", neighborAddress + ":7001", "neighbor", services},

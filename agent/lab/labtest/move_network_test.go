@@ -30,9 +30,9 @@ func TestMoveKeepsNetworkTable(t *testing.T) {
 
 	s.stage("one-off Pods", func() {
 		probe := " -- probe 3s 200ms tcp/db:7001 tcp/" + neighborAddress + ":7001"
-		s.run(0, "cd shop && skein run -T api"+probe, ":7001 db 172.", ":7001 neighbor ")
+		s.run(0, "cd shop && skein run --rm -T api"+probe, ":7001 db 172.", ":7001 neighbor ")
 
-		sealed := s.run(0, "cd books && skein run -T ledger"+probe, ":7001 db 172.30.1.")
+		sealed := s.run(0, "cd books && skein run --rm -T ledger"+probe, ":7001 db 172.30.1.")
 		if strings.Contains(sealed, ":7001 neighbor ") {
 			s.Error("a one-off Pod has left its internal network")
 		}

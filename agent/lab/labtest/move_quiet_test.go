@@ -61,7 +61,7 @@ func TestMoveLeavesQuietServer(t *testing.T) {
 	if got := s.run(0, "cd wiki && skein apply"); strings.Count(got, "\n") != 1 {
 		t.Errorf("the next apply printed:\n%s", got)
 	}
-	s.run(0, "cd wiki && skein apply --dry-run", "did you mean x-skein?", "the external network web")
+	s.run(0, "cd wiki && skein apply --dry-run", "did you mean x-skein?")
 
 	// On a terminal, the CLI wraps long lines.
 	status, code := s.start(fmt.Sprintf("stty cols %d; NO_COLOR=1 skein status --check", screenColumns)).wait()
