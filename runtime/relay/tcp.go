@@ -76,12 +76,38 @@ func (s *server) connect(client *net.TCPConn, p Port) (*net.TCPConn, error) {
 
 // pass copies one direction of a connection, and then passes on how it has ended.
 func pass(to, from *net.TCPConn) {
-	if _, err := io.Copy(to, from); err != nil {
+	if err := copyStream(to, from); err != nil {
 		reset(to)
 		reset(from)
 		return
 	}
 	_ = to.CloseWrite() // the other direction notices a failure too
+}
+
+// smallMessage is the size below which a copy through a buffer is cheaper than splice(2).
+const smallMessage = 4 << 10
+
+// copyStream copies until the end of the stream. It changes to io.Copy, which splices, at the first large
+// message.
+func copyStream(to, from *net.TCPConn) error {
+	buf := make([]byte, smallMessage)
+	for {
+		n, err := from.Read(buf)
+		if errors.Is(err, io.EOF) {
+			return nil
+		}
+		if err != nil {
+			return err
+		}
+
+		if _, err := to.Write(buf[:n]); err != nil {
+			return err
+		}
+		if n == len(buf) {
+			_, err := io.Copy(to, from)
+			return err
+		}
+	}
 }
 
 // reset aborts a connection, so that its peer does not take truncated data for complete.
