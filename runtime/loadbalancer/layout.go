@@ -70,7 +70,7 @@ type layout struct {
 	outgoing, blocked                                *nftables.Set
 	agentFloating                                    *nftables.Set
 	restricted, clients, floating, routerSource      *nftables.Set
-	macs, peerRoutes, returning, tunneled            *nftables.Set
+	macs, nodeMACs, peerRoutes, returning, tunneled  *nftables.Set
 	watched, lenient, denied                         *nftables.Set
 	hostAliases, gateways                            *nftables.Set
 	relayed, accepting, accepted, offered            *nftables.Set
@@ -159,6 +159,7 @@ func newLayout() *layout {
 	l.paused = mapping("paused", mark, false, scratch)
 	l.exempt = set("exempt", concat(mark, addr), true)
 	l.macs = mapping("macs", nftables.TypeEtherAddr, false, mark)
+	l.nodeMACs = set("node_macs", nftables.TypeEtherAddr, false)
 	l.peerRoutes = mapping("ways", mark, false, addr)
 	l.watched = set("watched", addr, false)
 	l.lenient = set("lenient", addr, false)
@@ -223,7 +224,7 @@ func (l *layout) sets() []*nftables.Set {
 	return []*nftables.Set{
 		l.svc, l.nodeport, l.counts, l.dispatch, l.eps, l.hairpin, l.nodes, l.localLinks, l.localPods, l.conns,
 		l.isolatedIn, l.isolatedOut, l.classIn, l.classOut, l.peers, l.peerPorts, l.nets, l.netPorts,
-		l.restricted, l.clients, l.floating, l.macs, l.peerRoutes, l.returning, l.tunneled,
+		l.restricted, l.clients, l.floating, l.macs, l.nodeMACs, l.peerRoutes, l.returning, l.tunneled,
 		l.allPorts, l.hosts, l.aliases, l.sources, l.routerSource, l.agentFloating,
 		l.closed, l.members, l.paused, l.exempt, l.outgoing, l.blocked,
 		l.watched, l.lenient, l.denied, l.hostAliases, l.gateways, l.relayed, l.accepting, l.accepted, l.offered,
@@ -386,12 +387,16 @@ func mask(n int, bits []byte) expr.Any {
 	return &expr.Bitwise{SourceRegister: reg0, DestRegister: reg0, Len: uint32(n), Mask: bits, Xor: make([]byte, n)}
 }
 
-func inSet(s *nftables.Set) expr.Any {
-	return &expr.Lookup{SourceRegister: reg0, SetName: s.Name, SetID: s.ID}
-}
+func inSet(s *nftables.Set) expr.Any { return membership(s, false) }
 
-func notIn(s *nftables.Set) expr.Any {
-	return &expr.Lookup{SourceRegister: reg0, SetName: s.Name, SetID: s.ID, Invert: true}
+func notIn(s *nftables.Set) expr.Any { return membership(s, true) }
+
+// membership panics if s is a map. Linux 6.1 rejects such a rule, and a test on a later kernel would pass.
+func membership(s *nftables.Set, invert bool) expr.Any {
+	if s.IsMap {
+		panic("test for membership in the map " + s.Name)
+	}
+	return &expr.Lookup{SourceRegister: reg0, SetName: s.Name, SetID: s.ID, Invert: invert}
 }
 
 func mapTo(s *nftables.Set) expr.Any {

@@ -22,7 +22,7 @@ func (l *layout) outsideRules(c *nftables.Conn, cfg Config) {
 	}
 	l.ruleIf(c, l.pre, slices.Concat(fromOutside, destinationIn(cfg.Pods)), verdictTo(expr.VerdictJump, l.outside))
 
-	l.rule(c, l.outside, sourceMAC(), inSet(l.macs), returnVerdict())
+	l.rule(c, l.outside, sourceMAC(), inSet(l.nodeMACs), returnVerdict())
 
 	// A node's MAC address is unknown at first, and one with several interfaces on a link may send from any.
 	// Its own traffic must not depend on that, so it is also recognized by its source and its link.

@@ -36,7 +36,7 @@ func (t *Table) syncNodeSets(b *batch, cfg Config, change Change) error {
 		t.syncLocalPodSets(b, cfg.LocalPods)
 	}
 	if change.Peers != nil {
-		reset(l.macs, l.peerRoutes, l.returning)
+		reset(l.macs, l.nodeMACs, l.peerRoutes, l.returning)
 		t.peerSets(want, cfg.Peers)
 	}
 	if change.Floating != nil {

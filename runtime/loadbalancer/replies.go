@@ -100,6 +100,7 @@ func (t *Table) peerSets(want map[*nftables.Set]map[string][]byte, peers []Peer)
 		want[l.peerRoutes][string(id)] = addrKey(p.Via)
 		for _, mac := range p.MACs {
 			want[l.macs][string(mac[:])] = id
+			want[l.nodeMACs][string(mac[:])] = nil
 		}
 		for _, b := range p.Blocks {
 			if b.Bits() == BlockBits {

@@ -53,9 +53,9 @@ func (l *layout) subnetRules(c *nftables.Conn, cfg Config) {
 	fromNode := []expr.Any{saddr(reg0), inSet(l.nodes)}
 	clients := [][]expr.Any{sourceIn(cfg.Pods), slices.Concat(fromNode, notDirect), slices.Concat(fromHost(), notDirect)}
 
-	hasGateway := []expr.Any{daddr(reg0), inSet(l.gateways)}
+	toLocalPod := []expr.Any{daddr(reg0), inSet(l.localPods)} // saves the other connections a route lookup
 	for _, client := range clients {
-		l.ruleIf(c, l.post, slices.Concat(hasGateway, client), daddr(reg0), mapTo(l.gateways), translateSourceTo())
+		l.ruleIf(c, l.post, slices.Concat(toLocalPod, client), daddr(reg0), mapTo(l.gateways), translateSourceTo())
 	}
 }
 
