@@ -58,7 +58,7 @@ func run(args []string) error {
 	if err := helper.CloseInherited(); err != nil {
 		return err
 	}
-	_ = os.WriteFile("/proc/self/comm", []byte(processName), 0) // only for people
+	_ = os.WriteFile("/proc/self/comm", []byte(processName), 0) // only for ps and top
 
 	p := &process{build: args[0], server: newServer(), control: control}
 	for {
