@@ -186,7 +186,6 @@ linters:
             - { pkg: github.com/skein-dev/skein/agent, desc: "the CLI must build for darwin and windows with cgo off" }
             - { pkg: github.com/skein-dev/skein/consensus, desc: "the CLI must build for darwin and windows with cgo off" }
             - { pkg: github.com/skein-dev/skein/runtime, desc: "the CLI must build for darwin and windows with cgo off" }
-            - { pkg: k8s.io/api, desc: "the server interprets objects, not the CLI" }
         tests:
           files: ["$test"]
           deny:
@@ -218,7 +217,7 @@ linters:
       - path: agent/object/remove\.go|_test\.go|agent/(leader/leadertest|api/apitest|agenttest)/
         linters: [forbidigo]
         text: it ignores finalizers
-      - path: internal/testtier/
+      - path: internal/dev/testtier/
         linters: [forbidigo]
         text: it has no fixed seed
       # Node joins and status reports are the cluster, not its users.

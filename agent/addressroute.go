@@ -7,8 +7,8 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/skein-dev/skein/agent/leader/addressroute"
+	"github.com/skein-dev/skein/agent/network/addressprovider"
 	"github.com/skein-dev/skein/agent/object/networking"
-	"github.com/skein-dev/skein/internal/addressprovider"
 )
 
 func (a *Agent) addressRouteConfig() addressroute.Config {

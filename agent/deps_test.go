@@ -54,8 +54,7 @@ var bans = []struct{ from, dep, reason string }{
 	{"cli", module + "agent", "it must build for darwin and windows"},
 	{"cli", module + "consensus", "it must build for darwin and windows"},
 	{"cli", module + "runtime", "it must build for darwin and windows"},
-	{"cli", "k8s.io/api", "the CLI only forwards manifests and prints the server's response"},
-	{"cli", "k8s.io/apimachinery", "the CLI only forwards manifests and prints the server's response"},
+	{"cli", "k8s.io/client-go/kubernetes", "the clientset links about 40 API groups"},
 	{"runtime/shim/skeeper", "net", "the shim must stay small and does no networking"},
 	{"runtime/shim/skeeper", "encoding/json", "the shim must stay small and does no parsing"},
 	{"agent", "k8s.io/client-go/kubernetes", "the clientset links about 40 API groups"},
@@ -84,7 +83,7 @@ func TestForbiddenDependencies(t *testing.T) {
 
 // groups lists the directories of agent, lowest layer first.
 var groups = []string{
-	"scheduling", "object", "auth", "cluster", "network", "store", "node", "volume", "leader", "observe", "api",
+	"internal", "scheduling", "object", "auth", "cluster", "network", "store", "node", "volume", "leader", "observe", "api",
 	"lab", "agenttest", "skeind", // programs and tests
 }
 

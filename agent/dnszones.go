@@ -2,8 +2,8 @@ package agent
 
 import (
 	"github.com/skein-dev/skein/agent/leader/dnsrecords"
-	"github.com/skein-dev/skein/internal/dnsprovider"
-	"github.com/skein-dev/skein/internal/dnsprovider/providers"
+	"github.com/skein-dev/skein/agent/network/dnsprovider"
+	"github.com/skein-dev/skein/agent/network/dnsprovider/providers"
 )
 
 func (a *Agent) dnsConfig() dnsrecords.Config {

@@ -10,8 +10,8 @@ import (
 	"github.com/skein-dev/skein/agent/node"
 	"github.com/skein-dev/skein/agent/volume/names"
 	"github.com/skein-dev/skein/consensus"
-	"github.com/skein-dev/skein/internal/volumename"
-	"github.com/skein-dev/skein/internal/volumename/namemsg"
+	"github.com/skein-dev/skein/internal/storage/volumename"
+	"github.com/skein-dev/skein/internal/storage/volumename/namemsg"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 	"github.com/skein-dev/skein/runtime/volume"
 )

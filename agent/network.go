@@ -32,7 +32,7 @@ import (
 	"github.com/skein-dev/skein/agent/object/podspec"
 	"github.com/skein-dev/skein/agent/observe/metrics"
 	"github.com/skein-dev/skein/consensus/state"
-	"github.com/skein-dev/skein/internal/routestats"
+	"github.com/skein-dev/skein/internal/network/routestats"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 	"github.com/skein-dev/skein/runtime/dns"
 	"github.com/skein-dev/skein/runtime/firewall"

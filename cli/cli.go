@@ -63,7 +63,7 @@ import (
 	"github.com/skein-dev/skein/cli/internal/cmdline"
 	"github.com/skein-dev/skein/cli/internal/cmdutil"
 	"github.com/skein-dev/skein/cli/internal/output"
-	"github.com/skein-dev/skein/internal/textwrap"
+	"github.com/skein-dev/skein/internal/text/textwrap"
 )
 
 // Console holds the standard streams and the network of a command.

@@ -8,7 +8,7 @@ import (
 
 	"github.com/skein-dev/skein/cli/internal/cmdline"
 	"github.com/skein-dev/skein/cli/internal/cmdutil"
-	"github.com/skein-dev/skein/internal/textwrap"
+	"github.com/skein-dev/skein/internal/text/textwrap"
 )
 
 func TestHelpFits80Columns(t *testing.T) {

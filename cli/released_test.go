@@ -9,7 +9,7 @@ import (
 	"testing"
 
 	"github.com/skein-dev/skein/cli/internal/cmdline"
-	"github.com/skein-dev/skein/internal/commandtree"
+	"github.com/skein-dev/skein/internal/dev/commandtree"
 )
 
 // testdata/released has a directory for each release, which lists the commands and flags that the

@@ -23,7 +23,7 @@ import (
 	"github.com/rogpeppe/go-internal/testscript"
 
 	"github.com/skein-dev/skein/cli/internal/clitest"
-	"github.com/skein-dev/skein/internal/interrupt"
+	"github.com/skein-dev/skein/internal/signals/interrupt"
 	"github.com/skein-dev/skein/proto/skein/v1/skeinv1connect"
 )
 

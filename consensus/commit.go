@@ -12,7 +12,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/skein-dev/skein/consensus/state"
-	"github.com/skein-dev/skein/internal/notify"
+	"github.com/skein-dev/skein/internal/signals/notify"
 	logv1 "github.com/skein-dev/skein/proto/log/v1"
 )
 

@@ -16,7 +16,7 @@ import (
 
 	"github.com/skein-dev/skein/consensus/logcheck"
 	"github.com/skein-dev/skein/consensus/logscan"
-	"github.com/skein-dev/skein/internal/testtier"
+	"github.com/skein-dev/skein/internal/dev/testtier"
 )
 
 // The stores of filledStores have entries up to filledLast, of which those from 11 on are in the log.

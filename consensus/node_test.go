@@ -15,7 +15,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/skein-dev/skein/consensus/state"
-	"github.com/skein-dev/skein/internal/testtier"
+	"github.com/skein-dev/skein/internal/dev/testtier"
 	logv1 "github.com/skein-dev/skein/proto/log/v1"
 )
 

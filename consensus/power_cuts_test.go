@@ -25,7 +25,7 @@ import (
 	"github.com/skein-dev/skein/consensus/consensustest/power"
 	"github.com/skein-dev/skein/consensus/logcheck"
 	"github.com/skein-dev/skein/consensus/logscan"
-	"github.com/skein-dev/skein/internal/testtier"
+	"github.com/skein-dev/skein/internal/dev/testtier"
 )
 
 var (

@@ -11,7 +11,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/skein-dev/skein/consensus/state"
-	"github.com/skein-dev/skein/internal/atomicfile"
+	"github.com/skein-dev/skein/internal/storage/atomicfile"
 	logv1 "github.com/skein-dev/skein/proto/log/v1"
 )
 

@@ -11,7 +11,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/skein-dev/skein/internal/atomicfile"
+	"github.com/skein-dev/skein/internal/storage/atomicfile"
 )
 
 // Each repair keeps the old files in a directory within that of the stores.

@@ -13,8 +13,8 @@ import (
 	"time"
 
 	"github.com/skein-dev/skein/consensus/state"
-	"github.com/skein-dev/skein/internal/atomicfile"
-	"github.com/skein-dev/skein/internal/notify"
+	"github.com/skein-dev/skein/internal/signals/notify"
+	"github.com/skein-dev/skein/internal/storage/atomicfile"
 )
 
 const (

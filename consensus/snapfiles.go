@@ -12,7 +12,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/skein-dev/skein/consensus/logcheck"
-	"github.com/skein-dev/skein/internal/atomicfile"
+	"github.com/skein-dev/skein/internal/storage/atomicfile"
 )
 
 const tmpSuffix = ".tmp" // the library's suffix for a snapshot in progress

@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"github.com/skein-dev/skein/consensus/state"
-	"github.com/skein-dev/skein/internal/atomicfile"
+	"github.com/skein-dev/skein/internal/storage/atomicfile"
 )
 
 // A state copy is a voter's committed state in one file outside its Raft stores. Its first line has

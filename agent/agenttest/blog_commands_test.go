@@ -10,7 +10,7 @@ import (
 	"testing"
 
 	releaseobject "github.com/skein-dev/skein/agent/object/release"
-	"github.com/skein-dev/skein/internal/testtier"
+	"github.com/skein-dev/skein/internal/dev/testtier"
 )
 
 func TestDryRunAndDiffPrintThePlan(t *testing.T) {

@@ -14,7 +14,7 @@ import (
 	"github.com/skein-dev/skein/agent/object"
 	releaseobject "github.com/skein-dev/skein/agent/object/release"
 	"github.com/skein-dev/skein/consensus/state"
-	"github.com/skein-dev/skein/internal/autoupdate"
+	"github.com/skein-dev/skein/internal/project/autoupdate"
 	logv1 "github.com/skein-dev/skein/proto/log/v1"
 	"github.com/skein-dev/skein/runtime/volume/overlayfs"
 )

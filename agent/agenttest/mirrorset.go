@@ -14,8 +14,8 @@ import (
 	"testing/fstest"
 	"time"
 
-	"github.com/skein-dev/skein/internal/mirrorstate"
-	"github.com/skein-dev/skein/internal/notify"
+	"github.com/skein-dev/skein/internal/signals/notify"
+	"github.com/skein-dev/skein/internal/storage/mirrorstate"
 	"github.com/skein-dev/skein/runtime/volume/volumetest"
 )
 

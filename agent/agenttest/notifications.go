@@ -6,8 +6,8 @@ import (
 	"slices"
 	"time"
 
+	"github.com/skein-dev/skein/agent/internal/delivery"
 	"github.com/skein-dev/skein/agent/object/cluster"
-	"github.com/skein-dev/skein/internal/delivery"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 

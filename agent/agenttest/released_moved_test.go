@@ -8,7 +8,7 @@ import (
 	"github.com/skein-dev/skein/agent/object/listing"
 	"github.com/skein-dev/skein/agent/object/placement"
 	releasekind "github.com/skein-dev/skein/agent/object/release"
-	"github.com/skein-dev/skein/internal/dockerproject"
+	"github.com/skein-dev/skein/internal/docker/dockerproject"
 )
 
 // The server has moved four projects in from Docker, and converted ./data of the project "notes".

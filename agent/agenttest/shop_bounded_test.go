@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/skein-dev/skein/consensus/state"
-	"github.com/skein-dev/skein/internal/testtier"
+	"github.com/skein-dev/skein/internal/dev/testtier"
 )
 
 // Once the history is full, more releases must add nothing to the store or to the volumes.

@@ -12,7 +12,7 @@ import (
 
 	"github.com/skein-dev/skein/agent/object"
 	releaseobject "github.com/skein-dev/skein/agent/object/release"
-	"github.com/skein-dev/skein/internal/route"
+	"github.com/skein-dev/skein/internal/network/route"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 	"github.com/skein-dev/skein/runtime/container"
 )

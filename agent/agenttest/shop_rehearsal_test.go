@@ -6,9 +6,9 @@ import (
 	"testing"
 	"time"
 
+	"github.com/skein-dev/skein/agent/internal/delivery"
 	releaseobject "github.com/skein-dev/skein/agent/object/release"
-	"github.com/skein-dev/skein/internal/delivery"
-	"github.com/skein-dev/skein/internal/testtier"
+	"github.com/skein-dev/skein/internal/dev/testtier"
 )
 
 // These tests script the model's rehearsals, so its rules apply in addition to their own checks.

@@ -15,7 +15,7 @@ import (
 	"time"
 
 	"github.com/skein-dev/skein/agent/network/routing/routingtest"
-	"github.com/skein-dev/skein/internal/testtier"
+	"github.com/skein-dev/skein/internal/dev/testtier"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 

@@ -5,8 +5,8 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/skein-dev/skein/agent/internal/delivery"
 	releaseobject "github.com/skein-dev/skein/agent/object/release"
-	"github.com/skein-dev/skein/internal/delivery"
 	"github.com/skein-dev/skein/runtime/volume/volumetest"
 )
 

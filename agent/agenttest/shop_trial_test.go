@@ -9,7 +9,7 @@ import (
 
 	"github.com/skein-dev/skein/agent/object"
 	releaseobject "github.com/skein-dev/skein/agent/object/release"
-	"github.com/skein-dev/skein/internal/testtier"
+	"github.com/skein-dev/skein/internal/dev/testtier"
 )
 
 // These tests script the model's trials, so its rules apply in addition to their own checks.

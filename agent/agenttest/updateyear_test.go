@@ -15,7 +15,7 @@ import (
 	imagestore "github.com/skein-dev/skein/agent/node/images"
 	"github.com/skein-dev/skein/agent/object"
 	releaseobject "github.com/skein-dev/skein/agent/object/release"
-	"github.com/skein-dev/skein/internal/testtier"
+	"github.com/skein-dev/skein/internal/dev/testtier"
 	"github.com/skein-dev/skein/runtime/image"
 )
 

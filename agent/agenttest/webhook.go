@@ -10,7 +10,7 @@ import (
 	"slices"
 	"sync"
 
-	"github.com/skein-dev/skein/internal/delivery"
+	"github.com/skein-dev/skein/agent/internal/delivery"
 )
 
 // A webhook receives the notifications of all machines.

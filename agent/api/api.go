@@ -31,7 +31,7 @@ import (
 	"github.com/skein-dev/skein/agent/api/tokenuse"
 	"github.com/skein-dev/skein/agent/api/volumes"
 	"github.com/skein-dev/skein/agent/object/inflight"
-	"github.com/skein-dev/skein/internal/websession"
+	"github.com/skein-dev/skein/internal/protocol/websession"
 	"github.com/skein-dev/skein/proto/skein/v1/skeinv1connect"
 )
 

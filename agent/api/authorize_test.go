@@ -18,7 +18,7 @@ import (
 	"github.com/skein-dev/skein/agent/auth/audit"
 	"github.com/skein-dev/skein/agent/auth/authz"
 	"github.com/skein-dev/skein/agent/object/ingress"
-	"github.com/skein-dev/skein/internal/route"
+	"github.com/skein-dev/skein/internal/network/route"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 	"github.com/skein-dev/skein/proto/skein/v1/skeinv1connect"
 )

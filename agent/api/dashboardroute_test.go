@@ -14,7 +14,7 @@ import (
 	"github.com/gorilla/websocket"
 
 	"github.com/skein-dev/skein/agent/api/apitest"
-	"github.com/skein-dev/skein/internal/websession"
+	"github.com/skein-dev/skein/internal/protocol/websession"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 

@@ -15,7 +15,7 @@ import (
 	"connectrpc.com/connect/v2/connectproto"
 
 	"github.com/skein-dev/skein/agent/api/backend"
-	"github.com/skein-dev/skein/internal/apiservers"
+	"github.com/skein-dev/skein/internal/protocol/apiservers"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 

@@ -18,7 +18,7 @@ import (
 	"github.com/skein-dev/skein/agent/api/backend"
 	"github.com/skein-dev/skein/agent/auth/authz"
 	"github.com/skein-dev/skein/agent/auth/identity"
-	"github.com/skein-dev/skein/internal/websession"
+	"github.com/skein-dev/skein/internal/protocol/websession"
 )
 
 // Page is a plain HTTP endpoint that the agent serves alongside the RPCs. The caller needs

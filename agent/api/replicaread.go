@@ -14,8 +14,8 @@ import (
 	"github.com/skein-dev/skein/agent/api/streaming"
 	"github.com/skein-dev/skein/consensus"
 	"github.com/skein-dev/skein/consensus/state"
-	"github.com/skein-dev/skein/internal/apiservers"
-	"github.com/skein-dev/skein/internal/websession"
+	"github.com/skein-dev/skein/internal/protocol/apiservers"
+	"github.com/skein-dev/skein/internal/protocol/websession"
 	logv1 "github.com/skein-dev/skein/proto/log/v1"
 )
 

@@ -14,7 +14,7 @@ import (
 	"github.com/skein-dev/skein/agent/network/zones"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/consensus/state"
-	"github.com/skein-dev/skein/internal/apiservers"
+	"github.com/skein-dev/skein/internal/protocol/apiservers"
 )
 
 // withServers adds the headers that let a client fail over. It wraps the handler that serves a call,

@@ -13,7 +13,7 @@ import (
 	"github.com/skein-dev/skein/agent/api/apitest"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/dnszone"
-	"github.com/skein-dev/skein/internal/apiservers"
+	"github.com/skein-dev/skein/internal/protocol/apiservers"
 	"github.com/skein-dev/skein/proto/skein/v1/skeinv1connect"
 )
 

@@ -12,7 +12,7 @@ import (
 	"github.com/skein-dev/skein/agent/store/aggregated"
 	"github.com/skein-dev/skein/agent/store/webhook"
 	"github.com/skein-dev/skein/consensus/state"
-	"github.com/skein-dev/skein/internal/outward"
+	"github.com/skein-dev/skein/internal/network/outward"
 )
 
 func newWebhookClient(b *backend.Server) *webhook.Client {

@@ -15,7 +15,7 @@ import (
 
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 
-	"github.com/skein-dev/skein/internal/atomicfile"
+	"github.com/skein-dev/skein/internal/storage/atomicfile"
 )
 
 // configPath returns the path of the CLI's configuration file.

@@ -4,7 +4,7 @@ import (
 	"context"
 	"slices"
 
-	"github.com/skein-dev/skein/internal/imagename"
+	"github.com/skein-dev/skein/internal/project/imagename"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 	"github.com/skein-dev/skein/proto/skein/v1/skeinv1connect"
 )

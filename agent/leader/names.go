@@ -2,7 +2,7 @@ package leader
 
 import (
 	"github.com/skein-dev/skein/agent/leader/volume/names"
-	"github.com/skein-dev/skein/internal/volumename"
+	"github.com/skein-dev/skein/internal/storage/volumename"
 )
 
 // VolumeNames returns what the nodes have reported about their disks in this term, or nil if this node

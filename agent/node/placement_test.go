@@ -13,7 +13,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/skein-dev/skein/agent/object/placement"
-	"github.com/skein-dev/skein/internal/inplace"
+	"github.com/skein-dev/skein/internal/project/inplace"
 	"github.com/skein-dev/skein/runtime/container/containertest"
 	"github.com/skein-dev/skein/runtime/volume"
 )

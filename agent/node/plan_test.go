@@ -11,7 +11,7 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/skein-dev/skein/agent/node/containerspec"
-	"github.com/skein-dev/skein/internal/testtier"
+	"github.com/skein-dev/skein/internal/dev/testtier"
 	"github.com/skein-dev/skein/runtime/container"
 )
 

@@ -19,7 +19,7 @@ import (
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/core"
 	"github.com/skein-dev/skein/consensus/state"
-	"github.com/skein-dev/skein/internal/notify"
+	"github.com/skein-dev/skein/internal/signals/notify"
 	"github.com/skein-dev/skein/runtime/container"
 )
 

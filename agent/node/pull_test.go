@@ -6,7 +6,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/skein-dev/skein/internal/imagepull"
+	"github.com/skein-dev/skein/agent/node/imagepull"
 )
 
 // rateLimited is a registry error that requests a retry delay.

@@ -10,8 +10,8 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
+	"github.com/skein-dev/skein/agent/node/imagepull"
 	"github.com/skein-dev/skein/agent/object"
-	"github.com/skein-dev/skein/internal/imagepull"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 	"github.com/skein-dev/skein/runtime/container/containertest"
 )

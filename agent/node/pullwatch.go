@@ -8,7 +8,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
-	"github.com/skein-dev/skein/internal/imagepull"
+	"github.com/skein-dev/skein/agent/node/imagepull"
 	"github.com/skein-dev/skein/runtime/image"
 )
 

@@ -14,7 +14,7 @@ import (
 	"github.com/skein-dev/skein/agent/object/core"
 	"github.com/skein-dev/skein/agent/object/networking"
 	"github.com/skein-dev/skein/agent/object/podspec"
-	"github.com/skein-dev/skein/internal/hostpaths"
+	"github.com/skein-dev/skein/internal/project/hostpaths"
 	"github.com/skein-dev/skein/runtime/container"
 )
 

@@ -22,7 +22,7 @@ import (
 	"github.com/skein-dev/skein/agent/object/quota"
 	"github.com/skein-dev/skein/agent/object/rbac"
 	"github.com/skein-dev/skein/agent/object/storage"
-	"github.com/skein-dev/skein/internal/discovery"
+	"github.com/skein-dev/skein/internal/project/discovery"
 )
 
 // DefaultNamespace is the namespace of objects that do not specify one. It always exists.

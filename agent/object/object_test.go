@@ -14,7 +14,7 @@ import (
 
 	"github.com/skein-dev/skein/agent/object/schema"
 	"github.com/skein-dev/skein/consensus/state"
-	"github.com/skein-dev/skein/internal/testtier"
+	"github.com/skein-dev/skein/internal/dev/testtier"
 )
 
 func TestEncodeDecodeRoundTrip(t *testing.T) {

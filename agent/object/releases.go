@@ -14,8 +14,8 @@ import (
 	"github.com/skein-dev/skein/agent/object/release"
 	"github.com/skein-dev/skein/agent/object/storage"
 	"github.com/skein-dev/skein/consensus/state"
-	"github.com/skein-dev/skein/internal/depgraph"
-	"github.com/skein-dev/skein/internal/mountopts"
+	"github.com/skein-dev/skein/internal/project/depgraph"
+	"github.com/skein-dev/skein/internal/project/mountopts"
 )
 
 // ProjectHistoryKey returns the key of the History of a namespace's Compose project.

@@ -5,7 +5,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/skein-dev/skein/internal/nearest"
+	"github.com/skein-dev/skein/agent/internal/nearest"
 )
 
 // maxNamed bounds how many Pods are named per rule.

@@ -7,7 +7,7 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/skein-dev/skein/agent/scheduling/usage"
-	"github.com/skein-dev/skein/internal/testtier"
+	"github.com/skein-dev/skein/internal/dev/testtier"
 )
 
 func newQuota(name string, r usage.Resource, hard int64) usage.Quota {

@@ -8,7 +8,7 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/skein-dev/skein/internal/bytesize"
+	"github.com/skein-dev/skein/internal/text/bytesize"
 )
 
 // Filter is a reason why a node cannot run a Pod.

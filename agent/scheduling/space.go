@@ -5,8 +5,8 @@ import (
 	"strings"
 
 	"github.com/skein-dev/skein/agent/scheduling/ledger"
-	"github.com/skein-dev/skein/internal/bytesize"
-	"github.com/skein-dev/skein/internal/mirrorstate"
+	"github.com/skein-dev/skein/internal/storage/mirrorstate"
+	"github.com/skein-dev/skein/internal/text/bytesize"
 )
 
 // noteRoom lets the Pods whose claims wait for disk space be tried again.

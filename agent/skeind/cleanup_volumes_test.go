@@ -9,7 +9,7 @@ import (
 
 	"github.com/skein-dev/skein/agent"
 	"github.com/skein-dev/skein/agent/volume/names"
-	"github.com/skein-dev/skein/internal/volumename"
+	"github.com/skein-dev/skein/internal/storage/volumename"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 	"github.com/skein-dev/skein/runtime/volume"
 )

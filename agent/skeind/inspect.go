@@ -17,7 +17,7 @@ import (
 	"github.com/skein-dev/skein/agent/cluster/bootstrap"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/networking"
-	"github.com/skein-dev/skein/internal/hostinfo"
+	"github.com/skein-dev/skein/internal/protocol/hostinfo"
 	"github.com/skein-dev/skein/runtime/overlay"
 	"github.com/skein-dev/skein/runtime/preflight"
 	"github.com/skein-dev/skein/runtime/volume/mirror/blockdev"

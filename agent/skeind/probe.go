@@ -16,7 +16,7 @@ import (
 	"github.com/urfave/cli/v2"
 	"golang.org/x/sys/unix"
 
-	"github.com/skein-dev/skein/internal/hostinfo"
+	"github.com/skein-dev/skein/internal/protocol/hostinfo"
 )
 
 // probeInterval is the time between packets to a target. They repeat because the hosts do not start

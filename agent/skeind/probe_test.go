@@ -6,7 +6,7 @@ import (
 	"slices"
 	"testing"
 
-	"github.com/skein-dev/skein/internal/hostinfo"
+	"github.com/skein-dev/skein/internal/protocol/hostinfo"
 )
 
 func TestParseProbe(t *testing.T) {

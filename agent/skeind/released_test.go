@@ -8,7 +8,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/skein-dev/skein/internal/commandtree"
+	"github.com/skein-dev/skein/internal/dev/commandtree"
 )
 
 // testdata/released has one file per release, which lists the commands and flags of that release.

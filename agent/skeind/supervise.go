@@ -12,7 +12,7 @@ import (
 	"github.com/skein-dev/skein/agent/cluster/bootstrap"
 	"github.com/skein-dev/skein/agent/node/dockerguard"
 	"github.com/skein-dev/skein/agent/object/core"
-	"github.com/skein-dev/skein/internal/dockerengine"
+	"github.com/skein-dev/skein/internal/docker/dockerengine"
 	"github.com/skein-dev/skein/runtime/install"
 	"github.com/skein-dev/skein/runtime/shim"
 )

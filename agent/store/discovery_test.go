@@ -6,7 +6,7 @@ import (
 	"testing"
 
 	"github.com/skein-dev/skein/agent/object/manifest"
-	"github.com/skein-dev/skein/internal/discovery"
+	"github.com/skein-dev/skein/internal/project/discovery"
 )
 
 const (

@@ -10,7 +10,7 @@ import (
 	"github.com/skein-dev/skein/agent/object/networking"
 	"github.com/skein-dev/skein/agent/object/projectnetwork"
 	"github.com/skein-dev/skein/consensus/state"
-	"github.com/skein-dev/skein/internal/composenet"
+	"github.com/skein-dev/skein/internal/project/composenet"
 )
 
 func TestServiceMayRequestAddressOutsidePools(t *testing.T) {

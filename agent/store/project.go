@@ -10,7 +10,7 @@ import (
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/manifest"
 	"github.com/skein-dev/skein/consensus/state"
-	"github.com/skein-dev/skein/internal/hostpaths"
+	"github.com/skein-dev/skein/internal/project/hostpaths"
 )
 
 // annotationUploaded lists local directories of a Compose project. The CLI needs it only for a

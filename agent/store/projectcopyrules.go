@@ -14,7 +14,7 @@ import (
 	"github.com/skein-dev/skein/agent/object/podspec"
 	"github.com/skein-dev/skein/agent/object/storage"
 	"github.com/skein-dev/skein/consensus/state"
-	"github.com/skein-dev/skein/internal/route"
+	"github.com/skein-dev/skein/internal/network/route"
 )
 
 const overrideHint = "change it for the copy, with a variable or a second Compose file"

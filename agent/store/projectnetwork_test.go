@@ -8,7 +8,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/skein-dev/skein/agent/object/projectnetwork"
-	"github.com/skein-dev/skein/internal/composenet"
+	"github.com/skein-dev/skein/internal/project/composenet"
 )
 
 func projectOn(network, subnet, address string) string {

@@ -15,7 +15,7 @@ import (
 	"github.com/skein-dev/skein/agent/object/manifest"
 	"github.com/skein-dev/skein/agent/object/storage"
 	"github.com/skein-dev/skein/consensus/state"
-	"github.com/skein-dev/skein/internal/bytesize"
+	"github.com/skein-dev/skein/internal/text/bytesize"
 	logv1 "github.com/skein-dev/skein/proto/log/v1"
 )
 

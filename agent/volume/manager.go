@@ -11,10 +11,10 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"github.com/skein-dev/skein/agent/internal/streamconn"
 	"github.com/skein-dev/skein/agent/object/storage"
 	volumecopy "github.com/skein-dev/skein/agent/volume/copy"
 	"github.com/skein-dev/skein/agent/volume/reconcile"
-	"github.com/skein-dev/skein/internal/streamconn"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 	"github.com/skein-dev/skein/proto/skein/v1/skeinv1connect"
 )

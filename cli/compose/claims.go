@@ -12,8 +12,8 @@ import (
 
 	"github.com/compose-spec/compose-go/v2/types"
 
-	"github.com/skein-dev/skein/internal/inplace"
-	"github.com/skein-dev/skein/internal/mountopts"
+	"github.com/skein-dev/skein/internal/project/inplace"
+	"github.com/skein-dev/skein/internal/project/mountopts"
 )
 
 // SourceAnnotation records the source of a claim: the volume or local path in the Compose file

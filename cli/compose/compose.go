@@ -14,8 +14,8 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/skein-dev/skein/internal/autoupdate"
-	"github.com/skein-dev/skein/internal/inplace"
+	"github.com/skein-dev/skein/internal/project/autoupdate"
+	"github.com/skein-dev/skein/internal/project/inplace"
 )
 
 // Options specify which project to load and how.

@@ -9,8 +9,8 @@ import (
 
 	"github.com/compose-spec/compose-go/v2/types"
 
-	"github.com/skein-dev/skein/internal/autoupdate"
-	"github.com/skein-dev/skein/internal/discovery"
+	"github.com/skein-dev/skein/internal/project/autoupdate"
+	"github.com/skein-dev/skein/internal/project/discovery"
 )
 
 // proxiesOf returns the proxies for which a service has labels that skein does not convert itself.

@@ -4,8 +4,8 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/skein-dev/skein/internal/autoupdate"
-	"github.com/skein-dev/skein/internal/depgraph"
+	"github.com/skein-dev/skein/internal/project/autoupdate"
+	"github.com/skein-dev/skein/internal/project/depgraph"
 )
 
 // A Dependency is an entry of depends_on. It is either written in the file or implied by links,

@@ -14,7 +14,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/compose-spec/compose-go/v2/types"
-	"github.com/skein-dev/skein/internal/mountopts"
+	"github.com/skein-dev/skein/internal/project/mountopts"
 )
 
 // maxConfig is the capacity of a ConfigMap or Secret in bytes, minus an allowance for the key

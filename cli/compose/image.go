@@ -11,7 +11,7 @@ import (
 
 	"github.com/compose-spec/compose-go/v2/types"
 
-	"github.com/skein-dev/skein/internal/autoupdate"
+	"github.com/skein-dev/skein/internal/project/autoupdate"
 )
 
 // An Image is the digest of a service's image, and the parts of its configuration that the converter

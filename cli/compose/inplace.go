@@ -12,7 +12,7 @@ import (
 
 	"github.com/compose-spec/compose-go/v2/types"
 
-	"github.com/skein-dev/skein/internal/inplace"
+	"github.com/skein-dev/skein/internal/project/inplace"
 )
 
 // A project in place keeps its bind mounts on one node. The cluster stores their places, so the conversion

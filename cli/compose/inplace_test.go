@@ -11,8 +11,8 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
-	"github.com/skein-dev/skein/internal/hostpaths"
-	"github.com/skein-dev/skein/internal/inplace"
+	"github.com/skein-dev/skein/internal/project/hostpaths"
+	"github.com/skein-dev/skein/internal/project/inplace"
 )
 
 const placedProject = `

@@ -6,7 +6,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/skein-dev/skein/internal/composenet"
+	"github.com/skein-dev/skein/internal/project/composenet"
 )
 
 // Pods have only IPv4, so a node relays each IPv6 port to the published IPv4 port with the same number. For a

@@ -4,7 +4,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/skein-dev/skein/internal/autoupdate"
+	"github.com/skein-dev/skein/internal/project/autoupdate"
 )
 
 const dataAnnotation = autoupdate.AnnotationReplacedData

@@ -16,7 +16,7 @@ import (
 	"github.com/compose-spec/compose-go/v2/types"
 	"github.com/compose-spec/compose-go/v2/utils"
 
-	"github.com/skein-dev/skein/internal/depgraph"
+	"github.com/skein-dev/skein/internal/project/depgraph"
 )
 
 // loadSettings are the inputs for loading a project with compose-go.

@@ -12,7 +12,7 @@ import (
 
 	"github.com/compose-spec/compose-go/v2/types"
 
-	"github.com/skein-dev/skein/internal/mountopts"
+	"github.com/skein-dev/skein/internal/project/mountopts"
 )
 
 // A local path is the source of a bind mount whose files are on the user's computer. Small

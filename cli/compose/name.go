@@ -11,7 +11,7 @@ import (
 	"github.com/compose-spec/compose-go/v2/template"
 	"go.yaml.in/yaml/v3"
 
-	"github.com/skein-dev/skein/internal/composename"
+	"github.com/skein-dev/skein/internal/project/composename"
 )
 
 // Namespace returns the namespace for a project name.

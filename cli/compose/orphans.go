@@ -4,7 +4,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/skein-dev/skein/internal/composenet"
+	"github.com/skein-dev/skein/internal/project/composenet"
 )
 
 // OrphanSelector returns a label selector for the objects that may be pruned once they are removed

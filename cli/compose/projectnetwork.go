@@ -8,7 +8,7 @@ import (
 
 	"github.com/compose-spec/compose-go/v2/types"
 
-	"github.com/skein-dev/skein/internal/composenet"
+	"github.com/skein-dev/skein/internal/project/composenet"
 )
 
 // StoredNetwork holds the cluster's records of a project's networks.

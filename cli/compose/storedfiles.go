@@ -12,7 +12,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/skein-dev/skein/internal/autoupdate"
+	"github.com/skein-dev/skein/internal/project/autoupdate"
 )
 
 // A Secret or ConfigMap with mounted files changes in place only if a single workload mounts it.

@@ -5,8 +5,8 @@ import (
 	"os"
 
 	"github.com/skein-dev/skein/cli"
-	"github.com/skein-dev/skein/internal/dockerengine"
-	"github.com/skein-dev/skein/internal/interrupt"
+	"github.com/skein-dev/skein/internal/docker/dockerengine"
+	"github.com/skein-dev/skein/internal/signals/interrupt"
 )
 
 func main() {

@@ -3,7 +3,7 @@ package state
 import (
 	"slices"
 
-	"github.com/skein-dev/skein/internal/notify"
+	"github.com/skein-dev/skein/internal/signals/notify"
 )
 
 // Watch signals changes to the rows that match its selectors. Close it after use.

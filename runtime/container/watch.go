@@ -5,7 +5,7 @@ import (
 	"slices"
 	"sync"
 
-	"github.com/skein-dev/skein/internal/notify"
+	"github.com/skein-dev/skein/internal/signals/notify"
 )
 
 // Watches is a Driver's set of open watches. The zero value is an empty set.

@@ -13,7 +13,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/skein-dev/skein/internal/notify"
+	"github.com/skein-dev/skein/internal/signals/notify"
 )
 
 // A Medium is the interface to a disk. All methods except Space may block indefinitely.

@@ -8,7 +8,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/skein-dev/skein/internal/packetfilter"
+	"github.com/skein-dev/skein/internal/network/packetfilter"
 )
 
 // Chains describes skein's two chains in the iptables table "filter".

@@ -13,7 +13,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/skein-dev/skein/internal/atomicfile"
+	"github.com/skein-dev/skein/internal/storage/atomicfile"
 )
 
 // stageArchive unpacks an archive, and saves the files that it would replace.

@@ -19,7 +19,7 @@ import (
 	"github.com/vishvananda/netns"
 	"pgregory.net/rapid"
 
-	"github.com/skein-dev/skein/internal/testtier"
+	"github.com/skein-dev/skein/internal/dev/testtier"
 )
 
 // tableDump describes the behavior of a table in the kernel. It omits frontend and class numbers,

@@ -6,7 +6,7 @@ import (
 	"slices"
 	"sync"
 
-	"github.com/skein-dev/skein/internal/composenet"
+	"github.com/skein-dev/skein/internal/project/composenet"
 )
 
 // visitorBits is the prefix length of one visitor's network. A visitor can use any address in it.

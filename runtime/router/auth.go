@@ -13,8 +13,8 @@ import (
 	"strings"
 	"sync/atomic"
 
-	"github.com/skein-dev/skein/internal/passwords"
-	"github.com/skein-dev/skein/internal/route"
+	"github.com/skein-dev/skein/internal/network/passwords"
+	"github.com/skein-dev/skein/internal/network/route"
 )
 
 var errAuthBusy = errors.New("too many passwords are waiting to be checked")

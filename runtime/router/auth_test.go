@@ -10,8 +10,8 @@ import (
 
 	"golang.org/x/crypto/bcrypt"
 
-	"github.com/skein-dev/skein/internal/passwords"
-	"github.com/skein-dev/skein/internal/route"
+	"github.com/skein-dev/skein/internal/network/passwords"
+	"github.com/skein-dev/skein/internal/network/route"
 )
 
 // These are hashes of "secret", generated with openssl.

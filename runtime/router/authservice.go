@@ -6,8 +6,8 @@ import (
 	"net/http"
 	"time"
 
-	"github.com/skein-dev/skein/internal/route"
-	"github.com/skein-dev/skein/internal/routestats"
+	"github.com/skein-dev/skein/internal/network/route"
+	"github.com/skein-dev/skein/internal/network/routestats"
 )
 
 // An authService is where the requests to an authentication service go.

@@ -8,8 +8,8 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/skein-dev/skein/internal/route"
-	"github.com/skein-dev/skein/internal/routestats"
+	"github.com/skein-dev/skein/internal/network/route"
+	"github.com/skein-dev/skein/internal/network/routestats"
 )
 
 // A backend is updated in place, so that a change of endpoints does not require recompiling any

@@ -14,8 +14,8 @@ import (
 	"github.com/mholt/acmez/v3"
 	"github.com/mholt/acmez/v3/acme"
 
-	"github.com/skein-dev/skein/internal/passwords"
-	"github.com/skein-dev/skein/internal/route"
+	"github.com/skein-dev/skein/internal/network/passwords"
+	"github.com/skein-dev/skein/internal/network/route"
 )
 
 // A secret is a compiled Secret.

@@ -5,7 +5,7 @@ package router
 import (
 	"net/netip"
 
-	"github.com/skein-dev/skein/internal/route"
+	"github.com/skein-dev/skein/internal/network/route"
 )
 
 // An Update changes the router's configuration. In each map, a nil value deletes the entry.

@@ -11,7 +11,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/skein-dev/skein/internal/route"
+	"github.com/skein-dev/skein/internal/network/route"
 )
 
 // A slowReadConn reports a closed peer to writers as TCP does, and to readers only later.

@@ -13,7 +13,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/skein-dev/skein/internal/route"
+	"github.com/skein-dev/skein/internal/network/route"
 )
 
 // A statusError is a failure with its own status code.

@@ -15,7 +15,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/skein-dev/skein/internal/route"
+	"github.com/skein-dev/skein/internal/network/route"
 )
 
 // A forwardAuth is a compiled route.ForwardAuth.

@@ -5,7 +5,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/skein-dev/skein/internal/routestats"
+	"github.com/skein-dev/skein/internal/network/routestats"
 )
 
 // A history records a routestats.History. It needs no timer, because every use first moves the

@@ -6,7 +6,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/skein-dev/skein/internal/route"
+	"github.com/skein-dev/skein/internal/network/route"
 )
 
 // heldBackend returns the request's backend or that of its authentication service, if it is Held.

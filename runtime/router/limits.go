@@ -3,7 +3,7 @@ package router
 import (
 	"time"
 
-	"github.com/skein-dev/skein/internal/route"
+	"github.com/skein-dev/skein/internal/network/route"
 )
 
 // Limits on clients. docs/reference/ingress.md lists those that a user can run into.

@@ -7,7 +7,7 @@ import (
 	"strings"
 	"sync"
 
-	"github.com/skein-dev/skein/internal/route"
+	"github.com/skein-dev/skein/internal/network/route"
 )
 
 // A loginPool is a connection pool that belongs to one client connection. NTLM and Negotiate

@@ -7,7 +7,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/skein-dev/skein/internal/routestats"
+	"github.com/skein-dev/skein/internal/network/routestats"
 )
 
 // A peer that gets the same redirect loopThreshold times within loopWindow is reported as a

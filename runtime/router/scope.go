@@ -3,7 +3,7 @@ package router
 import (
 	"strings"
 
-	"github.com/skein-dev/skein/internal/route"
+	"github.com/skein-dev/skein/internal/network/route"
 )
 
 // lookup returns the host that serves a name in a scope, or nil. deep is as in route.Hosts. The

@@ -5,7 +5,7 @@ import (
 	"net/url"
 	"strings"
 
-	"github.com/skein-dev/skein/internal/route"
+	"github.com/skein-dev/skein/internal/network/route"
 )
 
 // A target is the path and query of a request, exactly as the client encoded them.

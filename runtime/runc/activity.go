@@ -1,7 +1,7 @@
 package runc
 
 import (
-	"github.com/skein-dev/skein/internal/containerstop"
+	"github.com/skein-dev/skein/internal/docker/containerstop"
 	"github.com/skein-dev/skein/runtime/network"
 )
 

@@ -9,7 +9,7 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/skein-dev/skein/internal/containerstop"
+	"github.com/skein-dev/skein/internal/docker/containerstop"
 	"github.com/skein-dev/skein/runtime/container"
 )
 

@@ -6,7 +6,7 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/skein-dev/skein/internal/containerstop"
+	"github.com/skein-dev/skein/internal/docker/containerstop"
 	"github.com/skein-dev/skein/runtime/container"
 )
 

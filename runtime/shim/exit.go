@@ -10,7 +10,7 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/skein-dev/skein/internal/atomicfile"
+	"github.com/skein-dev/skein/internal/storage/atomicfile"
 )
 
 // An Exit is the exit status of a process.

@@ -10,7 +10,7 @@ import (
 	"time"
 	"unsafe"
 
-	"github.com/skein-dev/skein/internal/atomicfile"
+	"github.com/skein-dev/skein/internal/storage/atomicfile"
 )
 
 // A Lease limits how long a Pod's processes may run. The shim itself freezes and kills the

@@ -33,7 +33,7 @@ import (
 	"strings"
 	"sync/atomic"
 
-	"github.com/skein-dev/skein/internal/atomicfile"
+	"github.com/skein-dev/skein/internal/storage/atomicfile"
 )
 
 // A Dir is the directory shared by the shim and the agent.

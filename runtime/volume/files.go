@@ -13,7 +13,7 @@ import (
 	"strings"
 	"syscall"
 
-	"github.com/skein-dev/skein/internal/atomicfile"
+	"github.com/skein-dev/skein/internal/storage/atomicfile"
 )
 
 // File is a small file in a file volume.

@@ -10,9 +10,9 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/skein-dev/skein/internal/atomicfile"
-	"github.com/skein-dev/skein/internal/dupfile"
-	"github.com/skein-dev/skein/internal/volumename"
+	"github.com/skein-dev/skein/internal/storage/atomicfile"
+	"github.com/skein-dev/skein/internal/storage/dupfile"
+	"github.com/skein-dev/skein/internal/storage/volumename"
 )
 
 // The persistent volume directory may be a separate disk. If that disk is not mounted, the

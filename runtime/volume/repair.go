@@ -6,7 +6,7 @@ import (
 	"path/filepath"
 	"strings"
 
-	"github.com/skein-dev/skein/internal/dupfile"
+	"github.com/skein-dev/skein/internal/storage/dupfile"
 )
 
 // repairIdentity repairs the identityFile of the directory volume in dir from its duplicate, or else

@@ -16,7 +16,7 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/skein-dev/skein/internal/route"
+	"github.com/skein-dev/skein/internal/network/route"
 	"github.com/skein-dev/skein/runtime/router"
 	"github.com/skein-dev/skein/runtime/router/process"
 )

@@ -12,7 +12,7 @@ import (
 	"syscall"
 
 	"github.com/skein-dev/skein/agent/lab/place"
-	"github.com/skein-dev/skein/internal/testcgroup"
+	"github.com/skein-dev/skein/internal/dev/testcgroup"
 )
 
 const (

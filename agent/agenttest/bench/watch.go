@@ -12,7 +12,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/skein-dev/skein/internal/notify"
+	"github.com/skein-dev/skein/internal/signals/notify"
 )
 
 // A podWatch follows "skein get pods -w". Polling would use a core that the measured code needs,

@@ -4,7 +4,7 @@ import (
 	"context"
 	"io"
 
-	"github.com/skein-dev/skein/internal/blocks"
+	"github.com/skein-dev/skein/internal/backup/blocks"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 

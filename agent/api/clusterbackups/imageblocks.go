@@ -7,8 +7,8 @@ import (
 	"slices"
 	"sync"
 
-	"github.com/skein-dev/skein/internal/backupsource"
-	"github.com/skein-dev/skein/internal/blocks"
+	"github.com/skein-dev/skein/internal/backup/backupsource"
+	"github.com/skein-dev/skein/internal/backup/blocks"
 )
 
 // imageBlockSize is large, because image layers never change.

@@ -17,7 +17,7 @@ import (
 	"github.com/skein-dev/skein/agent/object/release"
 	"github.com/skein-dev/skein/agent/object/storage"
 	"github.com/skein-dev/skein/consensus/state"
-	"github.com/skein-dev/skein/internal/imagename"
+	"github.com/skein-dev/skein/internal/project/imagename"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 

@@ -9,7 +9,7 @@ import (
 
 	"github.com/skein-dev/skein/agent/api/backend"
 	"github.com/skein-dev/skein/agent/object/cluster"
-	"github.com/skein-dev/skein/internal/clusterbackup"
+	"github.com/skein-dev/skein/internal/backup/clusterbackup"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 

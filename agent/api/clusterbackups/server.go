@@ -1,6 +1,6 @@
 // Package clusterbackups serves ClusterBackupService. It decides what a cluster backup contains and
 // in which order the contents are restored. It also stores and runs backup schedules. Package
-// internal/clusterbackup defines the layout and encryption of a backup.
+// internal/backup/clusterbackup defines the layout and encryption of a backup.
 package clusterbackups
 
 import (
@@ -12,9 +12,9 @@ import (
 
 	"github.com/skein-dev/skein/agent/api/backend"
 	"github.com/skein-dev/skein/agent/api/images"
-	"github.com/skein-dev/skein/internal/backupsource"
-	"github.com/skein-dev/skein/internal/blocks"
-	"github.com/skein-dev/skein/internal/s3bucket"
+	"github.com/skein-dev/skein/internal/backup/backupsource"
+	"github.com/skein-dev/skein/internal/backup/blocks"
+	"github.com/skein-dev/skein/internal/backup/s3bucket"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 	"github.com/skein-dev/skein/proto/skein/v1/skeinv1connect"
 )

@@ -10,7 +10,7 @@ import (
 	"github.com/skein-dev/skein/agent/object/projectop"
 	"github.com/skein-dev/skein/agent/object/release"
 	"github.com/skein-dev/skein/agent/object/storage"
-	"github.com/skein-dev/skein/internal/backupsource"
+	"github.com/skein-dev/skein/internal/backup/backupsource"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 

@@ -10,7 +10,7 @@ import (
 
 	"github.com/skein-dev/skein/agent/api/apitest"
 	"github.com/skein-dev/skein/agent/object/release"
-	"github.com/skein-dev/skein/internal/blocks"
+	"github.com/skein-dev/skein/internal/backup/blocks"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 	"github.com/skein-dev/skein/proto/skein/v1/skeinv1connect"
 )

@@ -15,7 +15,7 @@ import (
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/printer"
 	"github.com/skein-dev/skein/consensus/state"
-	"github.com/skein-dev/skein/internal/rpczstd"
+	"github.com/skein-dev/skein/internal/protocol/rpczstd"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 

@@ -4,7 +4,7 @@ import (
 	"strings"
 
 	"github.com/skein-dev/skein/agent/api/diagnose"
-	"github.com/skein-dev/skein/internal/fold"
+	"github.com/skein-dev/skein/internal/text/fold"
 )
 
 // A problem is a problem of "skein status" with the problems that it causes.

@@ -23,7 +23,7 @@ import (
 	"github.com/skein-dev/skein/agent/api/neglect"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/consensus/state"
-	"github.com/skein-dev/skein/internal/websession"
+	"github.com/skein-dev/skein/internal/protocol/websession"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 

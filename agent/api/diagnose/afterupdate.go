@@ -13,7 +13,7 @@ import (
 	"github.com/skein-dev/skein/agent/object/release"
 	"github.com/skein-dev/skein/agent/object/storage"
 	"github.com/skein-dev/skein/agent/observe/updatestatus"
-	"github.com/skein-dev/skein/internal/releaseplan"
+	"github.com/skein-dev/skein/internal/project/releaseplan"
 )
 
 const topicSymptoms = "failing"

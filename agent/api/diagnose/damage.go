@@ -7,8 +7,8 @@ import (
 
 	"github.com/skein-dev/skein/agent/api/backend"
 	"github.com/skein-dev/skein/agent/api/volumedamage"
-	"github.com/skein-dev/skein/internal/bytesize"
-	"github.com/skein-dev/skein/internal/damage"
+	"github.com/skein-dev/skein/internal/storage/damage"
+	"github.com/skein-dev/skein/internal/text/bytesize"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 

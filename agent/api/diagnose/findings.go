@@ -8,7 +8,7 @@ import (
 
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/consensus/state"
-	"github.com/skein-dev/skein/internal/fold"
+	"github.com/skein-dev/skein/internal/text/fold"
 )
 
 // NamespacesIn returns the test for namespaces that package fold needs.

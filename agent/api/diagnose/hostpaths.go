@@ -7,7 +7,7 @@ import (
 
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/core"
-	"github.com/skein-dev/skein/internal/hostpaths"
+	"github.com/skein-dev/skein/internal/project/hostpaths"
 )
 
 // addVanishedHostPath reports a Pod whose host path has lost its files. A running Pod stays ready.

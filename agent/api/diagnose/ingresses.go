@@ -6,7 +6,7 @@ import (
 	"github.com/skein-dev/skein/agent/network/sites"
 	"github.com/skein-dev/skein/agent/object/printer"
 	"github.com/skein-dev/skein/consensus/state"
-	"github.com/skein-dev/skein/internal/route"
+	"github.com/skein-dev/skein/internal/network/route"
 )
 
 func (dg *Diagnoser) siteResolver() *sites.Resolver {

@@ -14,8 +14,8 @@ import (
 	"github.com/skein-dev/skein/agent/api/diagnose"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/storage"
-	"github.com/skein-dev/skein/internal/inplace"
-	"github.com/skein-dev/skein/internal/mirrorstate"
+	"github.com/skein-dev/skein/internal/project/inplace"
+	"github.com/skein-dev/skein/internal/storage/mirrorstate"
 )
 
 // A mirrorScene has three ready nodes, and a Pod whose claim "data" has its primary on n2 and its

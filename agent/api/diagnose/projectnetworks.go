@@ -15,7 +15,7 @@ import (
 	"github.com/skein-dev/skein/agent/object/projectnetwork"
 	"github.com/skein-dev/skein/agent/observe/updatestatus"
 	"github.com/skein-dev/skein/consensus/state"
-	"github.com/skein-dev/skein/internal/composenet"
+	"github.com/skein-dev/skein/internal/project/composenet"
 )
 
 // refusalMemory is how long a refused connection between projects is mentioned.

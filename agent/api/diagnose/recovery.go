@@ -9,12 +9,12 @@ import (
 
 	"github.com/skein-dev/skein/agent/api/backend"
 	"github.com/skein-dev/skein/agent/cluster/recovery"
+	"github.com/skein-dev/skein/agent/internal/applyhint"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/kind"
 	"github.com/skein-dev/skein/agent/object/podspec"
 	"github.com/skein-dev/skein/agent/object/printer"
 	"github.com/skein-dev/skein/agent/object/release"
-	"github.com/skein-dev/skein/internal/applyhint"
 )
 
 // recoveryReportTime is how long status reports a recovery from damaged Raft files, and the projects that it

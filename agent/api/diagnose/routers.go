@@ -22,8 +22,8 @@ import (
 	"github.com/skein-dev/skein/agent/object/kind"
 	"github.com/skein-dev/skein/agent/object/networking"
 	"github.com/skein-dev/skein/consensus/state"
-	"github.com/skein-dev/skein/internal/route"
-	"github.com/skein-dev/skein/internal/routestats"
+	"github.com/skein-dev/skein/internal/network/route"
+	"github.com/skein-dev/skein/internal/network/routestats"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 

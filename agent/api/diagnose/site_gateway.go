@@ -9,7 +9,7 @@ import (
 	"github.com/skein-dev/skein/agent/network/gateway"
 	"github.com/skein-dev/skein/agent/network/sites"
 	"github.com/skein-dev/skein/consensus/state"
-	"github.com/skein-dev/skein/internal/route"
+	"github.com/skein-dev/skein/internal/network/route"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 

@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/skein-dev/skein/agent/object/release"
-	"github.com/skein-dev/skein/internal/routestats"
+	"github.com/skein-dev/skein/internal/network/routestats"
 )
 
 func TestCurrentOutage(t *testing.T) {

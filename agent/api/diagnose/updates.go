@@ -8,6 +8,7 @@ import (
 	"slices"
 
 	"github.com/skein-dev/skein/agent/auth/authz"
+	"github.com/skein-dev/skein/agent/internal/applyhint"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/cluster"
 	"github.com/skein-dev/skein/agent/object/kind"
@@ -15,8 +16,7 @@ import (
 	"github.com/skein-dev/skein/agent/object/release"
 	"github.com/skein-dev/skein/agent/observe/updatestatus"
 	"github.com/skein-dev/skein/consensus/state"
-	"github.com/skein-dev/skein/internal/applyhint"
-	"github.com/skein-dev/skein/internal/releaseplan"
+	"github.com/skein-dev/skein/internal/project/releaseplan"
 )
 
 const topicUpdateCheck = "update-check/"

@@ -13,13 +13,13 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/skein-dev/skein/agent/api/backend"
+	"github.com/skein-dev/skein/agent/internal/delivery"
+	"github.com/skein-dev/skein/agent/network/dnsprovider"
 	"github.com/skein-dev/skein/agent/network/zones"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/dnszone"
 	"github.com/skein-dev/skein/agent/store"
-	"github.com/skein-dev/skein/internal/delivery"
-	"github.com/skein-dev/skein/internal/dnsprovider"
-	"github.com/skein-dev/skein/internal/idn"
+	"github.com/skein-dev/skein/internal/network/idn"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 

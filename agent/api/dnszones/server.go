@@ -15,7 +15,7 @@ import (
 	"github.com/skein-dev/skein/agent/object/dnszone"
 	"github.com/skein-dev/skein/agent/store"
 	"github.com/skein-dev/skein/consensus/state"
-	"github.com/skein-dev/skein/internal/idn"
+	"github.com/skein-dev/skein/internal/network/idn"
 	logv1 "github.com/skein-dev/skein/proto/log/v1"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 	"github.com/skein-dev/skein/proto/skein/v1/skeinv1connect"

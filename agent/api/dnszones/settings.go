@@ -14,12 +14,12 @@ import (
 	"k8s.io/apimachinery/pkg/util/validation"
 
 	"github.com/skein-dev/skein/agent/api/backend"
+	"github.com/skein-dev/skein/agent/network/dnsprovider"
 	"github.com/skein-dev/skein/agent/network/zones"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/dnszone"
 	"github.com/skein-dev/skein/agent/store"
-	"github.com/skein-dev/skein/internal/dnsprovider"
-	"github.com/skein-dev/skein/internal/idn"
+	"github.com/skein-dev/skein/internal/network/idn"
 	logv1 "github.com/skein-dev/skein/proto/log/v1"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )

@@ -11,10 +11,10 @@ import (
 	"connectrpc.com/connect/v2"
 
 	"github.com/skein-dev/skein/agent/api/backend"
+	"github.com/skein-dev/skein/agent/internal/delivery"
+	"github.com/skein-dev/skein/agent/network/dnsprovider"
+	"github.com/skein-dev/skein/agent/network/dnsprovider/providers"
 	"github.com/skein-dev/skein/agent/object/dnszone"
-	"github.com/skein-dev/skein/internal/delivery"
-	"github.com/skein-dev/skein/internal/dnsprovider"
-	"github.com/skein-dev/skein/internal/dnsprovider/providers"
 )
 
 const (

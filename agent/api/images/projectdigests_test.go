@@ -19,8 +19,8 @@ import (
 	"github.com/skein-dev/skein/agent/api/apitest"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/release"
-	"github.com/skein-dev/skein/internal/autoupdate"
-	"github.com/skein-dev/skein/internal/imagename"
+	"github.com/skein-dev/skein/internal/project/autoupdate"
+	"github.com/skein-dev/skein/internal/project/imagename"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 	"github.com/skein-dev/skein/proto/skein/v1/skeinv1connect"
 )

@@ -12,8 +12,8 @@ import (
 
 	"github.com/skein-dev/skein/agent/object/ingress"
 	"github.com/skein-dev/skein/agent/object/release"
-	"github.com/skein-dev/skein/internal/proxylabel"
-	"github.com/skein-dev/skein/internal/route"
+	"github.com/skein-dev/skein/internal/network/route"
+	"github.com/skein-dev/skein/internal/project/proxylabel"
 )
 
 // The times within which a port must respond to one of two probes to count as a site. All ports are

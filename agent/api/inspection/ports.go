@@ -13,7 +13,7 @@ import (
 
 	"github.com/skein-dev/skein/agent/object/networking"
 	"github.com/skein-dev/skein/agent/object/release"
-	"github.com/skein-dev/skein/internal/proxylabel"
+	"github.com/skein-dev/skein/internal/project/proxylabel"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 

@@ -14,7 +14,7 @@ import (
 	"k8s.io/apimachinery/pkg/runtime/schema"
 	kjson "sigs.k8s.io/json"
 
-	"github.com/skein-dev/skein/internal/nearest"
+	"github.com/skein-dev/skein/agent/internal/nearest"
 )
 
 // suggestingSerializer adds the most similar field name to the errors for unknown fields.

@@ -12,8 +12,8 @@ import (
 	"github.com/skein-dev/skein/agent/leader/maintenance"
 	"github.com/skein-dev/skein/agent/object/cluster"
 	"github.com/skein-dev/skein/agent/store"
-	"github.com/skein-dev/skein/internal/buildversion"
-	"github.com/skein-dev/skein/internal/bytesize"
+	"github.com/skein-dev/skein/internal/protocol/buildversion"
+	"github.com/skein-dev/skein/internal/text/bytesize"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 	"github.com/skein-dev/skein/proto/skein/v1/skeinv1connect"
 )

@@ -15,8 +15,8 @@ import (
 
 	"github.com/skein-dev/skein/agent/api/backend"
 	"github.com/skein-dev/skein/agent/api/volumes"
+	"github.com/skein-dev/skein/agent/internal/keylock"
 	"github.com/skein-dev/skein/consensus/state"
-	"github.com/skein-dev/skein/internal/keylock"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 	"github.com/skein-dev/skein/proto/skein/v1/skeinv1connect"
 )

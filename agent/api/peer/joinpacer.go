@@ -11,7 +11,7 @@ import (
 	"connectrpc.com/connect/v2"
 
 	"github.com/skein-dev/skein/agent/api/backend"
-	"github.com/skein-dev/skein/internal/notify"
+	"github.com/skein-dev/skein/internal/signals/notify"
 )
 
 const (

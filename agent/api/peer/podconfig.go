@@ -13,7 +13,7 @@ import (
 	"github.com/skein-dev/skein/agent/object/ingress"
 	"github.com/skein-dev/skein/agent/store"
 	"github.com/skein-dev/skein/consensus/state"
-	"github.com/skein-dev/skein/internal/hostpaths"
+	"github.com/skein-dev/skein/internal/project/hostpaths"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 	"github.com/skein-dev/skein/proto/skein/v1/skeinv1connect"
 )

@@ -10,7 +10,7 @@ import (
 	"github.com/skein-dev/skein/agent/api/backend"
 	"github.com/skein-dev/skein/agent/object/release"
 	"github.com/skein-dev/skein/agent/volume/fileversions"
-	"github.com/skein-dev/skein/internal/fileindex"
+	"github.com/skein-dev/skein/internal/project/fileindex"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 

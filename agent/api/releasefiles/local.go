@@ -7,9 +7,9 @@ import (
 	"io"
 	"time"
 
+	"github.com/skein-dev/skein/agent/internal/keylock"
 	"github.com/skein-dev/skein/agent/volume/fileedit"
 	"github.com/skein-dev/skein/agent/volume/fileversions"
-	"github.com/skein-dev/skein/internal/keylock"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 

@@ -6,7 +6,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/skein-dev/skein/internal/notify"
+	"github.com/skein-dev/skein/internal/signals/notify"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 

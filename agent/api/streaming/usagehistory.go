@@ -13,8 +13,8 @@ import (
 	"github.com/skein-dev/skein/agent/api/backend"
 	"github.com/skein-dev/skein/agent/auth/authz"
 	"github.com/skein-dev/skein/agent/object"
+	"github.com/skein-dev/skein/agent/observe/usageseries"
 	"github.com/skein-dev/skein/consensus/state"
-	"github.com/skein-dev/skein/internal/usageseries"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 

@@ -15,8 +15,8 @@ import (
 	"github.com/skein-dev/skein/agent/object/core"
 	"github.com/skein-dev/skein/agent/object/storage/backup"
 	"github.com/skein-dev/skein/consensus/state"
-	"github.com/skein-dev/skein/internal/clusterbackup"
-	"github.com/skein-dev/skein/internal/damage"
+	"github.com/skein-dev/skein/internal/backup/clusterbackup"
+	"github.com/skein-dev/skein/internal/storage/damage"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 

@@ -10,7 +10,7 @@ import (
 
 	"github.com/skein-dev/skein/agent/object/storage/backup"
 	"github.com/skein-dev/skein/consensus/state"
-	"github.com/skein-dev/skein/internal/damage"
+	"github.com/skein-dev/skein/internal/storage/damage"
 )
 
 // newSituation has a damaged file, a cluster backup, and a container that mounts the claim at /srv.

@@ -15,8 +15,8 @@ import (
 	"github.com/skein-dev/skein/agent/object/storage"
 	"github.com/skein-dev/skein/agent/object/storage/backup"
 	"github.com/skein-dev/skein/consensus/state"
-	"github.com/skein-dev/skein/internal/backupsource"
-	"github.com/skein-dev/skein/internal/blocks"
+	"github.com/skein-dev/skein/internal/backup/backupsource"
+	"github.com/skein-dev/skein/internal/backup/blocks"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 	"github.com/skein-dev/skein/proto/skein/v1/skeinv1connect"
 )

@@ -7,8 +7,8 @@ import (
 
 	"github.com/skein-dev/skein/agent/api/backend"
 	"github.com/skein-dev/skein/agent/auth/identity"
+	"github.com/skein-dev/skein/agent/internal/streamconn"
 	"github.com/skein-dev/skein/consensus"
-	"github.com/skein-dev/skein/internal/streamconn"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 	"github.com/skein-dev/skein/proto/skein/v1/skeinv1connect"
 )

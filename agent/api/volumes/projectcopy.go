@@ -18,9 +18,9 @@ import (
 	"github.com/skein-dev/skein/agent/object/storage"
 	"github.com/skein-dev/skein/agent/store"
 	"github.com/skein-dev/skein/consensus/state"
-	"github.com/skein-dev/skein/internal/bytesize"
-	"github.com/skein-dev/skein/internal/grouparchive"
-	"github.com/skein-dev/skein/internal/headroom"
+	"github.com/skein-dev/skein/internal/backup/grouparchive"
+	"github.com/skein-dev/skein/internal/storage/headroom"
+	"github.com/skein-dev/skein/internal/text/bytesize"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 

@@ -5,7 +5,7 @@ import (
 	"io"
 
 	"github.com/skein-dev/skein/agent/store"
-	"github.com/skein-dev/skein/internal/grouparchive"
+	"github.com/skein-dev/skein/internal/backup/grouparchive"
 )
 
 // deviceSizeFor returns FillVolumeStart.DeviceBytes for one volume of a restore. It replaces the first

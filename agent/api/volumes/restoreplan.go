@@ -14,7 +14,7 @@ import (
 	"github.com/skein-dev/skein/agent/api/backend"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/storage/backup"
-	"github.com/skein-dev/skein/internal/grouparchive"
+	"github.com/skein-dev/skein/internal/backup/grouparchive"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 

@@ -12,8 +12,8 @@ import (
 	"github.com/klauspost/compress/zstd"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/skein-dev/skein/internal/backupsource"
-	"github.com/skein-dev/skein/internal/blocks"
+	"github.com/skein-dev/skein/internal/backup/backupsource"
+	"github.com/skein-dev/skein/internal/backup/blocks"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 

@@ -18,8 +18,8 @@ import (
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/core"
 	"github.com/skein-dev/skein/agent/object/storage"
-	"github.com/skein-dev/skein/internal/damage"
-	"github.com/skein-dev/skein/internal/tarcopy"
+	"github.com/skein-dev/skein/internal/backup/tarcopy"
+	"github.com/skein-dev/skein/internal/storage/damage"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 	"github.com/skein-dev/skein/proto/skein/v1/skeinv1connect"
 )

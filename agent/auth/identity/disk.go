@@ -14,8 +14,8 @@ import (
 	"path/filepath"
 	"syscall"
 
-	"github.com/skein-dev/skein/internal/atomicfile"
-	"github.com/skein-dev/skein/internal/dupfile"
+	"github.com/skein-dev/skein/internal/storage/atomicfile"
+	"github.com/skein-dev/skein/internal/storage/dupfile"
 )
 
 // Files in the identity directory. identity.json is written last and marks the identity as

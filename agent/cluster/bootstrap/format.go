@@ -15,7 +15,7 @@ import (
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/consensus"
 	"github.com/skein-dev/skein/consensus/state"
-	"github.com/skein-dev/skein/internal/dupfile"
+	"github.com/skein-dev/skein/internal/storage/dupfile"
 	logv1 "github.com/skein-dev/skein/proto/log/v1"
 )
 

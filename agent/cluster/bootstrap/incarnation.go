@@ -8,7 +8,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/skein-dev/skein/internal/atomicfile"
+	"github.com/skein-dev/skein/internal/storage/atomicfile"
 )
 
 // NextIncarnation returns a number that increases with every agent start, even if the clock went

@@ -16,7 +16,7 @@ import (
 	"github.com/skein-dev/skein/agent/auth/identity"
 	"github.com/skein-dev/skein/consensus"
 	"github.com/skein-dev/skein/consensus/consensustest/power"
-	"github.com/skein-dev/skein/internal/atomicfile"
+	"github.com/skein-dev/skein/internal/storage/atomicfile"
 )
 
 // powerDir is an environment variable. If it is set, the test binary performs an agent's file

@@ -12,7 +12,7 @@ import (
 
 	"github.com/skein-dev/skein/agent/auth/identity"
 	"github.com/skein-dev/skein/consensus/consensustest/power"
-	"github.com/skein-dev/skein/internal/testtier"
+	"github.com/skein-dev/skein/internal/dev/testtier"
 )
 
 func removeAll(t *testing.T, dir string, names ...string) {

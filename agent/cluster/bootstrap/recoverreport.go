@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/skein-dev/skein/agent/cluster/recovery"
-	"github.com/skein-dev/skein/internal/applyhint"
+	"github.com/skein-dev/skein/agent/internal/applyhint"
 )
 
 func formatTime(t time.Time) string { return t.UTC().Format(time.RFC3339) }

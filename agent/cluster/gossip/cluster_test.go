@@ -14,7 +14,7 @@ import (
 	"time"
 
 	"github.com/skein-dev/skein/agent/cluster/gossip/gossiptest"
-	"github.com/skein-dev/skein/internal/testtier"
+	"github.com/skein-dev/skein/internal/dev/testtier"
 )
 
 const testPort = 7373

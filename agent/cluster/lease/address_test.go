@@ -7,7 +7,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/skein-dev/skein/internal/testtier"
+	"github.com/skein-dev/skein/internal/dev/testtier"
 )
 
 // An addressWorld simulates one address assigned through the Raft log, three nodes that can hold it

@@ -8,7 +8,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/skein-dev/skein/internal/testtier"
+	"github.com/skein-dev/skein/internal/dev/testtier"
 )
 
 // drift is the maximum deviation of a clock's rate from true time in these tests.

@@ -14,7 +14,7 @@ import (
 	"github.com/skein-dev/skein/agent/object/podspec"
 	"github.com/skein-dev/skein/agent/object/release"
 	"github.com/skein-dev/skein/consensus/state"
-	"github.com/skein-dev/skein/internal/volumename"
+	"github.com/skein-dev/skein/internal/storage/volumename"
 )
 
 // clockMargin is how far a node's clock may be behind that of the leader which wrote the state. It matters

@@ -14,7 +14,7 @@ import (
 	"github.com/skein-dev/skein/agent/object/placement"
 	"github.com/skein-dev/skein/agent/object/storage"
 	"github.com/skein-dev/skein/consensus/state"
-	"github.com/skein-dev/skein/internal/inplace"
+	"github.com/skein-dev/skein/internal/project/inplace"
 )
 
 // Each operation in the state may have been completed since, and its result may have been written to.

@@ -14,7 +14,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/skein-dev/skein/internal/atomicfile"
+	"github.com/skein-dev/skein/internal/storage/atomicfile"
 )
 
 // Config configures a Scheduler. All fields are required.

@@ -14,8 +14,8 @@ import (
 
 	"github.com/skein-dev/skein/agent/lab/nameserver"
 	"github.com/skein-dev/skein/agent/lab/pebble"
+	"github.com/skein-dev/skein/agent/network/dnsprovider"
 	"github.com/skein-dev/skein/agent/object/ingress"
-	"github.com/skein-dev/skein/internal/dnsprovider"
 )
 
 // The cluster manages example.com, but not example.org. Pebble validates through the name server.

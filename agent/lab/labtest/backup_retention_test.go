@@ -7,7 +7,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/skein-dev/skein/internal/s3bucket/s3test"
+	"github.com/skein-dev/skein/internal/backup/s3bucket/s3test"
 )
 
 // The workstation verifies a backup without the cluster, and the leader finds that in the bucket.

@@ -9,7 +9,7 @@ import (
 	"syscall"
 	"testing"
 
-	"github.com/skein-dev/skein/internal/testcgroup"
+	"github.com/skein-dev/skein/internal/dev/testcgroup"
 )
 
 // This test needs Docker and the image of "make hosts-image".

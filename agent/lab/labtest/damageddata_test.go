@@ -14,7 +14,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/skein-dev/skein/internal/dupfile"
+	"github.com/skein-dev/skein/internal/storage/dupfile"
 	"github.com/skein-dev/skein/runtime/volume/mirror"
 )
 

@@ -13,7 +13,7 @@ import (
 	"time"
 
 	"github.com/skein-dev/skein/agent/lab/nameserver"
-	"github.com/skein-dev/skein/internal/dnsprovider"
+	"github.com/skein-dev/skein/agent/network/dnsprovider"
 )
 
 // A zoneLab is a lab of three nodes whose zone example.com is on a real name server.

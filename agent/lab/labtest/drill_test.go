@@ -26,7 +26,7 @@ import (
 	"github.com/skein-dev/skein/agent/lab/nameserver"
 	"github.com/skein-dev/skein/agent/lab/pebble"
 	"github.com/skein-dev/skein/agent/lab/place"
-	"github.com/skein-dev/skein/internal/dnsprovider"
+	"github.com/skein-dev/skein/agent/network/dnsprovider"
 )
 
 const (

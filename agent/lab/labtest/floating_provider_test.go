@@ -18,10 +18,10 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/skein-dev/skein/agent/lab/place"
+	"github.com/skein-dev/skein/agent/network/addressprovider"
+	"github.com/skein-dev/skein/agent/network/addressprovider/hetznertest"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/networking"
-	"github.com/skein-dev/skein/internal/addressprovider"
-	"github.com/skein-dev/skein/internal/addressprovider/hetznertest"
 )
 
 const (

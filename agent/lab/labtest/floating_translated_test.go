@@ -10,7 +10,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/skein-dev/skein/internal/addressprovider"
+	"github.com/skein-dev/skein/agent/network/addressprovider"
 )
 
 // translate makes the switch rewrite the destination of new connections from one address to another.

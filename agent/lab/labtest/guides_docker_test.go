@@ -10,8 +10,8 @@ import (
 	"syscall"
 	"testing"
 
-	"github.com/skein-dev/skein/internal/testcgroup"
-	"github.com/skein-dev/skein/internal/testsshd"
+	"github.com/skein-dev/skein/internal/dev/testcgroup"
+	"github.com/skein-dev/skein/internal/dev/testsshd"
 )
 
 // dockerGuide needs a Docker host, so it is not in guideSequences.

@@ -12,7 +12,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/skein-dev/skein/internal/delivery"
+	"github.com/skein-dev/skein/agent/internal/delivery"
 )
 
 // incidentProject takes the project's name and whether its volumes are mirrored.

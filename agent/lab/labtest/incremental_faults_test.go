@@ -14,7 +14,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/skein-dev/skein/internal/s3bucket/s3test"
+	"github.com/skein-dev/skein/internal/backup/s3bucket/s3test"
 )
 
 func (b *backupLab) packs() []string {

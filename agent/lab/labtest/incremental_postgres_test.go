@@ -15,7 +15,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/skein-dev/skein/internal/s3bucket/s3test"
+	"github.com/skein-dev/skein/internal/backup/s3bucket/s3test"
 )
 
 var postgresBackups = flag.Int("postgres-backups", 3, "backups of each kind of volume in TestIncrementalBackupsOfPostgreSQL")

@@ -8,7 +8,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/skein-dev/skein/internal/delivery"
+	"github.com/skein-dev/skein/agent/internal/delivery"
 )
 
 // After the move, Docker starts the shop by a command and at a boot. It is also stopped and hung.

@@ -14,7 +14,7 @@ import (
 
 	"github.com/google/go-containerregistry/pkg/v1/tarball"
 
-	"github.com/skein-dev/skein/internal/testregistry"
+	"github.com/skein-dev/skein/internal/dev/testregistry"
 	"github.com/skein-dev/skein/runtime/runc"
 )
 

@@ -16,7 +16,7 @@ import (
 	"testing"
 
 	"github.com/skein-dev/skein/agent/object/release"
-	"github.com/skein-dev/skein/internal/testregistry"
+	"github.com/skein-dev/skein/internal/dev/testregistry"
 )
 
 const (

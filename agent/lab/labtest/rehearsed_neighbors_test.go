@@ -10,7 +10,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/skein-dev/skein/internal/delivery"
+	"github.com/skein-dev/skein/agent/internal/delivery"
 )
 
 // With a mirrored volume, only the blocked download makes the trial repeat.

@@ -24,8 +24,8 @@ import (
 	"github.com/johannesboyne/gofakes3/backend/s3mem"
 
 	"github.com/skein-dev/skein/agent/lab/place"
-	"github.com/skein-dev/skein/internal/addressprovider/hetznertest"
-	"github.com/skein-dev/skein/internal/dnsprovider/dnsprovidertest"
+	"github.com/skein-dev/skein/agent/network/addressprovider/hetznertest"
+	"github.com/skein-dev/skein/agent/network/dnsprovider/dnsprovidertest"
 )
 
 // testdata/released has a directory for each release. commands.txt has the command lines that the

@@ -17,7 +17,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 	v1 "github.com/google/go-containerregistry/pkg/v1"
 
-	"github.com/skein-dev/skein/internal/testregistry"
+	"github.com/skein-dev/skein/internal/dev/testregistry"
 	"github.com/skein-dev/skein/runtime/volume/mirror/undo"
 )
 

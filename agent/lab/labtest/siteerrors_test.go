@@ -12,8 +12,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/skein-dev/skein/agent/internal/delivery"
 	"github.com/skein-dev/skein/agent/lab/place"
-	"github.com/skein-dev/skein/internal/delivery"
 )
 
 // erringSites serves one Pod as two sites, one of which has opted out of reports. The Pod listens

@@ -10,7 +10,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/skein-dev/skein/internal/testregistry"
+	"github.com/skein-dev/skein/internal/dev/testregistry"
 )
 
 func TestShopUpdateOfOCIIndex(t *testing.T)       { updateAndReturn(t, testregistry.OCIIndex) }

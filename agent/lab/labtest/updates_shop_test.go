@@ -18,9 +18,9 @@ import (
 	"testing"
 	"time"
 
+	"github.com/skein-dev/skein/agent/internal/delivery"
 	"github.com/skein-dev/skein/agent/lab/place"
-	"github.com/skein-dev/skein/internal/delivery"
-	"github.com/skein-dev/skein/internal/testregistry"
+	"github.com/skein-dev/skein/internal/dev/testregistry"
 )
 
 const (

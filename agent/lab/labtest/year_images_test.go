@@ -8,7 +8,7 @@ import (
 	"net/url"
 
 	"github.com/skein-dev/skein/agent/lab/place"
-	"github.com/skein-dev/skein/internal/testregistry"
+	"github.com/skein-dev/skein/internal/dev/testregistry"
 )
 
 // yearRegistry has the port that Docker tries for an insecure registry.

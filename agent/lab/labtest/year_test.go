@@ -10,8 +10,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/skein-dev/skein/agent/internal/delivery"
 	"github.com/skein-dev/skein/agent/lab/place"
-	"github.com/skein-dev/skein/internal/delivery"
 )
 
 const (

@@ -21,7 +21,7 @@ import (
 	"github.com/vishvananda/netlink"
 
 	"github.com/skein-dev/skein/agent/lab/place"
-	"github.com/skein-dev/skein/internal/dnsprovider"
+	"github.com/skein-dev/skein/agent/network/dnsprovider"
 )
 
 const (

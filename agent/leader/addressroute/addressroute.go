@@ -15,10 +15,10 @@ import (
 
 	"github.com/skein-dev/skein/agent/leader/controller"
 	"github.com/skein-dev/skein/agent/leader/reconcile"
+	"github.com/skein-dev/skein/agent/network/addressprovider"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/networking"
 	"github.com/skein-dev/skein/consensus/state"
-	"github.com/skein-dev/skein/internal/addressprovider"
 	logv1 "github.com/skein-dev/skein/proto/log/v1"
 )
 

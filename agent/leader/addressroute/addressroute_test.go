@@ -16,11 +16,11 @@ import (
 
 	"github.com/skein-dev/skein/agent/leader"
 	"github.com/skein-dev/skein/agent/leader/leadertest"
+	"github.com/skein-dev/skein/agent/network/addressprovider/hetznertest"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/ingress"
 	"github.com/skein-dev/skein/agent/object/networking"
 	"github.com/skein-dev/skein/consensus/state"
-	"github.com/skein-dev/skein/internal/addressprovider/hetznertest"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 

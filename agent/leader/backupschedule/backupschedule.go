@@ -20,9 +20,9 @@ import (
 	"github.com/skein-dev/skein/agent/object/cluster"
 	"github.com/skein-dev/skein/agent/object/projectop"
 	"github.com/skein-dev/skein/consensus/state"
-	"github.com/skein-dev/skein/internal/backupsource"
-	"github.com/skein-dev/skein/internal/clusterbackup"
-	"github.com/skein-dev/skein/internal/s3bucket"
+	"github.com/skein-dev/skein/internal/backup/backupsource"
+	"github.com/skein-dev/skein/internal/backup/clusterbackup"
+	"github.com/skein-dev/skein/internal/backup/s3bucket"
 	logv1 "github.com/skein-dev/skein/proto/log/v1"
 )
 

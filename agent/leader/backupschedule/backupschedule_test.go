@@ -15,8 +15,8 @@ import (
 	"github.com/skein-dev/skein/agent/leader/leadertest"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/cluster"
-	"github.com/skein-dev/skein/internal/clusterbackup"
-	"github.com/skein-dev/skein/internal/s3bucket"
+	"github.com/skein-dev/skein/internal/backup/clusterbackup"
+	"github.com/skein-dev/skein/internal/backup/s3bucket"
 )
 
 // runner is a fake Runner that takes a minute for each backup and records its calls.

@@ -9,7 +9,7 @@ import (
 	"github.com/skein-dev/skein/agent/leader"
 	"github.com/skein-dev/skein/agent/leader/leadertest"
 	"github.com/skein-dev/skein/agent/object/cluster"
-	"github.com/skein-dev/skein/internal/backupsource"
+	"github.com/skein-dev/skein/internal/backup/backupsource"
 )
 
 // backUpDuringTrial returns two minutes after a backup was due.

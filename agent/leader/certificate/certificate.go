@@ -19,13 +19,13 @@ import (
 
 	"github.com/skein-dev/skein/agent/leader/certificate/acmeclient"
 	"github.com/skein-dev/skein/agent/leader/controller"
+	"github.com/skein-dev/skein/agent/network/dnsprovider/providers"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/dnszone"
 	"github.com/skein-dev/skein/agent/object/ingress"
 	"github.com/skein-dev/skein/consensus/state"
-	"github.com/skein-dev/skein/internal/dnsprovider/providers"
-	"github.com/skein-dev/skein/internal/outward"
-	"github.com/skein-dev/skein/internal/route"
+	"github.com/skein-dev/skein/internal/network/outward"
+	"github.com/skein-dev/skein/internal/network/route"
 )
 
 // An ACME client talks to CAs. It is implemented by acmeclient.Client.

@@ -12,10 +12,10 @@ import (
 	"time"
 
 	"github.com/skein-dev/skein/agent/leader/certificate/acmeclient"
+	"github.com/skein-dev/skein/agent/network/dnsprovider"
 	"github.com/skein-dev/skein/agent/network/zones"
 	"github.com/skein-dev/skein/agent/object/dnszone"
 	"github.com/skein-dev/skein/agent/object/ingress"
-	"github.com/skein-dev/skein/internal/dnsprovider"
 )
 
 const (

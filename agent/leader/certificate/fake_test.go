@@ -23,10 +23,10 @@ import (
 	"github.com/skein-dev/skein/agent/leader/certificate/localca"
 	"github.com/skein-dev/skein/agent/leader/controller"
 	"github.com/skein-dev/skein/agent/leader/leadertest"
+	"github.com/skein-dev/skein/agent/network/dnsprovider/dnsprovidertest"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/ingress"
 	"github.com/skein-dev/skein/consensus/state"
-	"github.com/skein-dev/skein/internal/dnsprovider/dnsprovidertest"
 )
 
 const (

@@ -13,8 +13,8 @@ import (
 	"golang.org/x/net/publicsuffix"
 
 	"github.com/skein-dev/skein/agent/leader/certificate/acmeclient"
+	"github.com/skein-dev/skein/agent/network/dnsprovider"
 	"github.com/skein-dev/skein/agent/object/ingress"
-	"github.com/skein-dev/skein/internal/dnsprovider"
 )
 
 // Rate limits on orders, in addition to TLSCertificate.OrderLimit. The numbers in parentheses are

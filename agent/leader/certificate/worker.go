@@ -17,8 +17,8 @@ import (
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/ingress"
 	"github.com/skein-dev/skein/agent/object/schema"
-	"github.com/skein-dev/skein/internal/notify"
-	"github.com/skein-dev/skein/internal/route"
+	"github.com/skein-dev/skein/internal/network/route"
+	"github.com/skein-dev/skein/internal/signals/notify"
 	logv1 "github.com/skein-dev/skein/proto/log/v1"
 )
 

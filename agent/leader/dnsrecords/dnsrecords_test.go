@@ -13,12 +13,12 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"github.com/skein-dev/skein/agent/network/dnsprovider"
 	"github.com/skein-dev/skein/agent/network/zones"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/core"
 	"github.com/skein-dev/skein/agent/object/dnszone"
 	"github.com/skein-dev/skein/agent/object/ingress"
-	"github.com/skein-dev/skein/internal/dnsprovider"
 )
 
 func TestRecordsFollowHosts(t *testing.T) {

@@ -8,10 +8,10 @@ import (
 	"strings"
 	"time"
 
+	"github.com/skein-dev/skein/agent/internal/delivery"
+	"github.com/skein-dev/skein/agent/network/dnsprovider"
 	"github.com/skein-dev/skein/agent/network/zones"
 	"github.com/skein-dev/skein/agent/object/dnszone"
-	"github.com/skein-dev/skein/internal/delivery"
-	"github.com/skein-dev/skein/internal/dnsprovider"
 )
 
 // maxDetail limits text from the provider in a zone's status, in bytes.

@@ -17,14 +17,14 @@ import (
 	"github.com/skein-dev/skein/agent/leader/controller"
 	"github.com/skein-dev/skein/agent/leader/dnsrecords"
 	"github.com/skein-dev/skein/agent/leader/leadertest"
+	"github.com/skein-dev/skein/agent/network/dnsprovider"
+	"github.com/skein-dev/skein/agent/network/dnsprovider/dnsprovidertest"
 	"github.com/skein-dev/skein/agent/network/zones"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/core"
 	"github.com/skein-dev/skein/agent/object/dnszone"
 	"github.com/skein-dev/skein/agent/object/ingress"
 	"github.com/skein-dev/skein/consensus/state"
-	"github.com/skein-dev/skein/internal/dnsprovider"
-	"github.com/skein-dev/skein/internal/dnsprovider/dnsprovidertest"
 )
 
 const (

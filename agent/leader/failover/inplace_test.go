@@ -13,7 +13,7 @@ import (
 	"github.com/skein-dev/skein/agent/leader/failover"
 	"github.com/skein-dev/skein/agent/leader/leadertest"
 	"github.com/skein-dev/skein/agent/object/placement"
-	"github.com/skein-dev/skein/internal/inplace"
+	"github.com/skein-dev/skein/internal/project/inplace"
 )
 
 // inPlaceOnN3 gives a service a bind mount.

@@ -13,7 +13,7 @@ import (
 	"github.com/skein-dev/skein/agent/object/cluster"
 	"github.com/skein-dev/skein/agent/object/release"
 	"github.com/skein-dev/skein/consensus/state"
-	"github.com/skein-dev/skein/internal/volumename"
+	"github.com/skein-dev/skein/internal/storage/volumename"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 

@@ -10,7 +10,7 @@ import (
 	"github.com/skein-dev/skein/agent/cluster/recovery"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/release"
-	"github.com/skein-dev/skein/internal/volumename"
+	"github.com/skein-dev/skein/internal/storage/volumename"
 )
 
 func project(state release.HoldState, hasData bool) *recovery.ProjectState {

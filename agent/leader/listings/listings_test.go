@@ -17,7 +17,7 @@ import (
 	"github.com/skein-dev/skein/agent/object/listing"
 	"github.com/skein-dev/skein/agent/object/networking"
 	"github.com/skein-dev/skein/consensus/state"
-	"github.com/skein-dev/skein/internal/discovery"
+	"github.com/skein-dev/skein/internal/project/discovery"
 	logv1 "github.com/skein-dev/skein/proto/log/v1"
 )
 

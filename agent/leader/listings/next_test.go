@@ -6,7 +6,7 @@ import (
 	"testing"
 
 	"github.com/skein-dev/skein/agent/object/listing"
-	"github.com/skein-dev/skein/internal/discovery"
+	"github.com/skein-dev/skein/internal/project/discovery"
 )
 
 func TestNext(t *testing.T) {

@@ -10,7 +10,7 @@ import (
 
 	"github.com/skein-dev/skein/agent/leader/reconcile"
 	"github.com/skein-dev/skein/agent/object"
-	"github.com/skein-dev/skein/internal/notify"
+	"github.com/skein-dev/skein/internal/signals/notify"
 )
 
 // A conditionWriter commits Ready conditions one at a time, keeping only the latest for each node.

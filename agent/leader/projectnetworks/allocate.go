@@ -6,7 +6,7 @@ import (
 	"slices"
 
 	"github.com/skein-dev/skein/agent/object/projectnetwork"
-	"github.com/skein-dev/skein/internal/composenet"
+	"github.com/skein-dev/skein/internal/project/composenet"
 )
 
 // A claim is the place of a service on a network.

@@ -8,7 +8,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/skein-dev/skein/internal/notify"
+	"github.com/skein-dev/skein/internal/signals/notify"
 )
 
 // Queue is a deduplicating FIFO queue of keys to reconcile. Any number of goroutines may add keys;

@@ -15,7 +15,7 @@ import (
 	"github.com/skein-dev/skein/agent/object/podspec"
 	"github.com/skein-dev/skein/agent/object/release"
 	"github.com/skein-dev/skein/consensus/state"
-	"github.com/skein-dev/skein/internal/imagename"
+	"github.com/skein-dev/skein/internal/project/imagename"
 )
 
 // The workloads of a held project may be older than its data. Its apply is therefore always a release, and has

@@ -8,14 +8,14 @@ import (
 	appsv1 "k8s.io/api/apps/v1"
 	corev1 "k8s.io/api/core/v1"
 
+	"github.com/skein-dev/skein/agent/internal/applyhint"
 	"github.com/skein-dev/skein/agent/leader/releases/history"
 	"github.com/skein-dev/skein/agent/leader/releases/plan"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/kind"
 	"github.com/skein-dev/skein/agent/object/release"
 	"github.com/skein-dev/skein/agent/object/storage"
-	"github.com/skein-dev/skein/internal/applyhint"
-	"github.com/skein-dev/skein/internal/mountopts"
+	"github.com/skein-dev/skein/internal/project/mountopts"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 

@@ -9,7 +9,7 @@ import (
 
 	"github.com/skein-dev/skein/agent/leader/releases/plan"
 	"github.com/skein-dev/skein/agent/object"
-	"github.com/skein-dev/skein/internal/mountopts"
+	"github.com/skein-dev/skein/internal/project/mountopts"
 )
 
 func TestClaimsOfNewReplicasAreProtected(t *testing.T) {

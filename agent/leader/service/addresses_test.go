@@ -12,7 +12,7 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/skein-dev/skein/agent/object"
-	"github.com/skein-dev/skein/internal/testtier"
+	"github.com/skein-dev/skein/internal/dev/testtier"
 )
 
 func poolAddr(n int) netip.Addr { return netip.AddrFrom4([4]byte{192, 0, 2, byte(50 + n)}) }

@@ -7,13 +7,13 @@ import (
 	"slices"
 	"time"
 
+	"github.com/skein-dev/skein/agent/internal/applyhint"
 	"github.com/skein-dev/skein/agent/leader/releases"
 	"github.com/skein-dev/skein/agent/leader/updates/plan"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/release"
 	"github.com/skein-dev/skein/agent/store"
 	"github.com/skein-dev/skein/consensus/state"
-	"github.com/skein-dev/skein/internal/applyhint"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 

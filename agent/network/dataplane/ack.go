@@ -6,7 +6,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/skein-dev/skein/internal/notify"
+	"github.com/skein-dev/skein/internal/signals/notify"
 )
 
 // acks reports to the leader the latest log index that this node has applied.

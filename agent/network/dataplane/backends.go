@@ -15,8 +15,8 @@ import (
 	"github.com/skein-dev/skein/agent/object/networking"
 	"github.com/skein-dev/skein/agent/object/release"
 	"github.com/skein-dev/skein/consensus/state"
-	"github.com/skein-dev/skein/internal/notify"
-	"github.com/skein-dev/skein/internal/route"
+	"github.com/skein-dev/skein/internal/network/route"
+	"github.com/skein-dev/skein/internal/signals/notify"
 	"github.com/skein-dev/skein/runtime/router"
 )
 

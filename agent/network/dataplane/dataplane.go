@@ -17,7 +17,7 @@ import (
 
 	"github.com/skein-dev/skein/agent/network/dataplane/selftest"
 	"github.com/skein-dev/skein/consensus/state"
-	"github.com/skein-dev/skein/internal/notify"
+	"github.com/skein-dev/skein/internal/signals/notify"
 	"github.com/skein-dev/skein/runtime/loadbalancer"
 )
 

@@ -11,7 +11,7 @@ import (
 	"github.com/skein-dev/skein/agent/network/routernet"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/networking"
-	"github.com/skein-dev/skein/internal/composenet"
+	"github.com/skein-dev/skein/internal/project/composenet"
 	"github.com/skein-dev/skein/runtime/loadbalancer"
 )
 

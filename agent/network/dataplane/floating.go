@@ -10,7 +10,7 @@ import (
 
 	"github.com/skein-dev/skein/agent/cluster/lease"
 	"github.com/skein-dev/skein/agent/object/networking"
-	"github.com/skein-dev/skein/internal/notify"
+	"github.com/skein-dev/skein/internal/signals/notify"
 )
 
 // announceAfter lists the delays after which a new or refreshed address is announced. Announcements

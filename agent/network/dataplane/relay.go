@@ -12,7 +12,7 @@ import (
 
 	"github.com/skein-dev/skein/agent/object/networking"
 	"github.com/skein-dev/skein/agent/object/projectnetwork"
-	"github.com/skein-dev/skein/internal/composenet"
+	"github.com/skein-dev/skein/internal/project/composenet"
 	"github.com/skein-dev/skein/runtime/loadbalancer"
 	"github.com/skein-dev/skein/runtime/relay"
 )

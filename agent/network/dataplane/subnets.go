@@ -6,7 +6,7 @@ import (
 	"slices"
 
 	"github.com/skein-dev/skein/agent/object/projectnetwork"
-	"github.com/skein-dev/skein/internal/composenet"
+	"github.com/skein-dev/skein/internal/project/composenet"
 	"github.com/skein-dev/skein/runtime/loadbalancer"
 )
 

@@ -6,7 +6,7 @@ import (
 	"slices"
 
 	"github.com/skein-dev/skein/agent/object/ingress"
-	"github.com/skein-dev/skein/internal/route"
+	"github.com/skein-dev/skein/internal/network/route"
 )
 
 // Limits on the encoded size of rules. A route without a host name is copied to every host of its

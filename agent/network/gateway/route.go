@@ -10,7 +10,7 @@ import (
 
 	"github.com/skein-dev/skein/agent/object/crd/builtin"
 	"github.com/skein-dev/skein/consensus/state"
-	"github.com/skein-dev/skein/internal/route"
+	"github.com/skein-dev/skein/internal/network/route"
 )
 
 // A Route is an HTTPRoute or a GRPCRoute.

@@ -22,7 +22,7 @@ import (
 
 	"github.com/skein-dev/skein/agent/object/core"
 	"github.com/skein-dev/skein/consensus/state"
-	"github.com/skein-dev/skein/internal/packetfilter"
+	"github.com/skein-dev/skein/internal/network/packetfilter"
 	"github.com/skein-dev/skein/runtime/firewall"
 )
 

@@ -15,8 +15,8 @@ import (
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/networking"
 	"github.com/skein-dev/skein/consensus/state"
-	"github.com/skein-dev/skein/internal/atomicfile"
-	"github.com/skein-dev/skein/internal/composenet"
+	"github.com/skein-dev/skein/internal/project/composenet"
+	"github.com/skein-dev/skein/internal/storage/atomicfile"
 	"github.com/skein-dev/skein/runtime/firewall"
 )
 

@@ -7,7 +7,7 @@ import (
 	"strings"
 
 	"github.com/skein-dev/skein/agent/object/core"
-	"github.com/skein-dev/skein/internal/packetfilter"
+	"github.com/skein-dev/skein/internal/network/packetfilter"
 	"github.com/skein-dev/skein/runtime/firewall"
 )
 

@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"github.com/skein-dev/skein/agent/auth/identity"
-	"github.com/skein-dev/skein/internal/atomicfile"
+	"github.com/skein-dev/skein/internal/storage/atomicfile"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 	"github.com/skein-dev/skein/runtime/router"
 )

@@ -14,8 +14,8 @@ import (
 	"github.com/skein-dev/skein/agent/object/networking"
 	"github.com/skein-dev/skein/agent/object/schema"
 	"github.com/skein-dev/skein/consensus/state"
-	"github.com/skein-dev/skein/internal/passwords"
-	"github.com/skein-dev/skein/internal/route"
+	"github.com/skein-dev/skein/internal/network/passwords"
+	"github.com/skein-dev/skein/internal/network/route"
 )
 
 // checkRule sets the Problem of a rule that cannot work. text describes the rule in messages.

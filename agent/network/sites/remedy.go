@@ -6,7 +6,7 @@ import (
 	"strings"
 
 	"github.com/skein-dev/skein/consensus/state"
-	"github.com/skein-dev/skein/internal/route"
+	"github.com/skein-dev/skein/internal/network/route"
 )
 
 // ConflictRemedy describes what the owner of an Ingress can do about a host that belongs to another

@@ -11,7 +11,7 @@ import (
 	"github.com/skein-dev/skein/agent/network/gateway"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/consensus/state"
-	"github.com/skein-dev/skein/internal/route"
+	"github.com/skein-dev/skein/internal/network/route"
 )
 
 // Shares returns the backends among which the router divides the requests of any kind of rule. The

@@ -10,7 +10,7 @@ import (
 
 	"github.com/skein-dev/skein/agent/object/ingress"
 	"github.com/skein-dev/skein/consensus/state"
-	"github.com/skein-dev/skein/internal/route"
+	"github.com/skein-dev/skein/internal/network/route"
 )
 
 // These limit the encoded size of a Site's rules. Rules beyond maxRuleBytes are reduced to their

@@ -13,7 +13,7 @@ import (
 	"github.com/skein-dev/skein/agent/object/core"
 	"github.com/skein-dev/skein/agent/object/dnszone"
 	"github.com/skein-dev/skein/agent/object/networking"
-	"github.com/skein-dev/skein/internal/apiservers"
+	"github.com/skein-dev/skein/internal/protocol/apiservers"
 )
 
 // AnnotationPublicAddresses on a Node lists the IPv4 and IPv6 addresses at which visitors reach it,

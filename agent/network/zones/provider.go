@@ -3,11 +3,11 @@ package zones
 import (
 	"fmt"
 
+	"github.com/skein-dev/skein/agent/network/dnsprovider"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/dnszone"
 	"github.com/skein-dev/skein/agent/object/ingress"
 	"github.com/skein-dev/skein/consensus/state"
-	"github.com/skein-dev/skein/internal/dnsprovider"
 )
 
 // KeyToken is the key of the token in a zone's Secret.

@@ -1,7 +1,7 @@
 package containerspec
 
 import (
-	"github.com/skein-dev/skein/internal/mountopts"
+	"github.com/skein-dev/skein/internal/project/mountopts"
 	"github.com/skein-dev/skein/runtime/volume"
 )
 

@@ -10,8 +10,8 @@ import (
 	"time"
 
 	"github.com/skein-dev/skein/agent/object"
-	"github.com/skein-dev/skein/internal/dockerengine"
-	"github.com/skein-dev/skein/internal/dockerproject"
+	"github.com/skein-dev/skein/internal/docker/dockerengine"
+	"github.com/skein-dev/skein/internal/docker/dockerproject"
 )
 
 const (

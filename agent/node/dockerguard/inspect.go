@@ -15,7 +15,7 @@ import (
 
 	"github.com/skein-dev/skein/agent/node/inspect"
 	"github.com/skein-dev/skein/agent/object"
-	"github.com/skein-dev/skein/internal/dockerengine"
+	"github.com/skein-dev/skein/internal/docker/dockerengine"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 

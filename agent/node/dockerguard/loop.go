@@ -8,9 +8,9 @@ import (
 	"time"
 
 	"github.com/skein-dev/skein/agent/object"
-	"github.com/skein-dev/skein/internal/dockerengine"
-	"github.com/skein-dev/skein/internal/dockerproject"
-	"github.com/skein-dev/skein/internal/notify"
+	"github.com/skein-dev/skein/internal/docker/dockerengine"
+	"github.com/skein-dev/skein/internal/docker/dockerproject"
+	"github.com/skein-dev/skein/internal/signals/notify"
 )
 
 // shutdownTime is how long a daemon that has ended its stream gets no new connection. It is probably

@@ -15,9 +15,9 @@ import (
 
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/projectnetwork"
-	"github.com/skein-dev/skein/internal/composenet"
-	"github.com/skein-dev/skein/internal/dockerengine"
-	"github.com/skein-dev/skein/internal/dockerproject"
+	"github.com/skein-dev/skein/internal/docker/dockerengine"
+	"github.com/skein-dev/skein/internal/docker/dockerproject"
+	"github.com/skein-dev/skein/internal/project/composenet"
 	logv1 "github.com/skein-dev/skein/proto/log/v1"
 )
 

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/skein-dev/skein/agent/object/listing"
-	"github.com/skein-dev/skein/internal/discovery"
+	"github.com/skein-dev/skein/internal/project/discovery"
 )
 
 // The documents have the fields that describe a route, with Docker's names and types. Every field that

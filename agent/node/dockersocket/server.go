@@ -18,8 +18,8 @@ import (
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/listing"
 	"github.com/skein-dev/skein/consensus/state"
-	"github.com/skein-dev/skein/internal/discovery"
-	"github.com/skein-dev/skein/internal/notify"
+	"github.com/skein-dev/skein/internal/project/discovery"
+	"github.com/skein-dev/skein/internal/signals/notify"
 	"github.com/skein-dev/skein/runtime/container"
 )
 

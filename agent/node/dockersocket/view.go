@@ -14,7 +14,7 @@ import (
 	"time"
 
 	"github.com/skein-dev/skein/agent/object/listing"
-	"github.com/skein-dev/skein/internal/discovery"
+	"github.com/skein-dev/skein/internal/project/discovery"
 	"github.com/skein-dev/skein/runtime/loadbalancer"
 )
 

@@ -18,8 +18,8 @@ import (
 	"sync"
 	"time"
 
-	"github.com/skein-dev/skein/internal/atomicfile"
-	"github.com/skein-dev/skein/internal/hostpaths"
+	"github.com/skein-dev/skein/internal/project/hostpaths"
+	"github.com/skein-dev/skein/internal/storage/atomicfile"
 )
 
 var (

@@ -9,7 +9,7 @@ import (
 
 	"github.com/skein-dev/skein/agent/node/images/pull"
 	"github.com/skein-dev/skein/agent/object"
-	"github.com/skein-dev/skein/internal/autoupdate"
+	"github.com/skein-dev/skein/internal/project/autoupdate"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 	"github.com/skein-dev/skein/runtime/image"
 	"github.com/skein-dev/skein/runtime/image/registry"

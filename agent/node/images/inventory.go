@@ -12,7 +12,7 @@ import (
 	"github.com/skein-dev/skein/agent/node/imagecopies"
 	"github.com/skein-dev/skein/agent/node/images/pull"
 	"github.com/skein-dev/skein/agent/object"
-	"github.com/skein-dev/skein/internal/imagename"
+	"github.com/skein-dev/skein/internal/project/imagename"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 	"github.com/skein-dev/skein/runtime/image"
 )

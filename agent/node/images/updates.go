@@ -5,7 +5,7 @@ import (
 	"errors"
 
 	"github.com/skein-dev/skein/agent/object"
-	"github.com/skein-dev/skein/internal/autoupdate"
+	"github.com/skein-dev/skein/internal/project/autoupdate"
 	"github.com/skein-dev/skein/runtime/image"
 	"github.com/skein-dev/skein/runtime/image/registry"
 )

@@ -13,7 +13,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/skein-dev/skein/internal/autoupdate"
+	"github.com/skein-dev/skein/internal/project/autoupdate"
 	"github.com/skein-dev/skein/runtime/image/registry"
 )
 

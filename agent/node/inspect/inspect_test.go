@@ -15,7 +15,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/skein-dev/skein/internal/imagepull"
+	"github.com/skein-dev/skein/agent/node/imagepull"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 

@@ -14,8 +14,8 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/skein-dev/skein/internal/atomicfile"
-	"github.com/skein-dev/skein/internal/bytesize"
+	"github.com/skein-dev/skein/internal/storage/atomicfile"
+	"github.com/skein-dev/skein/internal/text/bytesize"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 

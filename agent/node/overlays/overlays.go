@@ -12,7 +12,7 @@ import (
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/release"
 	"github.com/skein-dev/skein/consensus/state"
-	"github.com/skein-dev/skein/internal/notify"
+	"github.com/skein-dev/skein/internal/signals/notify"
 	"github.com/skein-dev/skein/runtime/volume"
 )
 

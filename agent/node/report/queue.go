@@ -18,7 +18,7 @@ import (
 
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/kind"
-	"github.com/skein-dev/skein/internal/notify"
+	"github.com/skein-dev/skein/internal/signals/notify"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 

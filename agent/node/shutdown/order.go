@@ -15,7 +15,7 @@ import (
 	"github.com/skein-dev/skein/agent/object/kind"
 	"github.com/skein-dev/skein/agent/object/podspec"
 	"github.com/skein-dev/skein/agent/object/scheduling"
-	"github.com/skein-dev/skein/internal/depgraph"
+	"github.com/skein-dev/skein/internal/project/depgraph"
 )
 
 // annotationDependsOn lists the services that a Compose service depends on, as in

@@ -5,7 +5,7 @@ import (
 
 	"github.com/skein-dev/skein/agent/object/kind"
 	"github.com/skein-dev/skein/agent/object/schedule"
-	"github.com/skein-dev/skein/internal/timewindow"
+	"github.com/skein-dev/skein/internal/project/timewindow"
 )
 
 const (

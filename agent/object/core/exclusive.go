@@ -6,7 +6,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
-	"github.com/skein-dev/skein/internal/discovery"
+	"github.com/skein-dev/skein/internal/project/discovery"
 )
 
 // FormatExclusiveNamespace is the stored format that introduced [AnnotationExclusive] on a

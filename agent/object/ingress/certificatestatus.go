@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/skein-dev/skein/agent/object/kind"
-	"github.com/skein-dev/skein/internal/route"
+	"github.com/skein-dev/skein/internal/network/route"
 )
 
 // renewalGrace is how long after its due time a renewal may start before it is reported as overdue.

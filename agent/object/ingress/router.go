@@ -15,7 +15,7 @@ import (
 
 	"github.com/skein-dev/skein/agent/object/kind"
 	"github.com/skein-dev/skein/agent/object/schema"
-	"github.com/skein-dev/skein/internal/route"
+	"github.com/skein-dev/skein/internal/network/route"
 )
 
 // RouterKind describes the Router.

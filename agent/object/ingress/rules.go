@@ -13,7 +13,7 @@ import (
 	networkingv1 "k8s.io/api/networking/v1"
 
 	"github.com/skein-dev/skein/agent/object/schema"
-	"github.com/skein-dev/skein/internal/route"
+	"github.com/skein-dev/skein/internal/network/route"
 )
 
 // regexpSyntax holds the characters that suggest that a path is a regular expression. The dot is

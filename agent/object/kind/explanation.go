@@ -12,7 +12,7 @@ import (
 	"k8s.io/apimachinery/pkg/util/duration"
 
 	placement "github.com/skein-dev/skein/agent/scheduling"
-	"github.com/skein-dev/skein/internal/printable"
+	"github.com/skein-dev/skein/internal/text/printable"
 )
 
 // Facts gives a kind's Explain function access to information beyond the object itself.

@@ -3,7 +3,7 @@ package placement
 import (
 	"slices"
 
-	"github.com/skein-dev/skein/internal/inplace"
+	"github.com/skein-dev/skein/internal/project/inplace"
 )
 
 // IsConvertible reports whether a path is that of a project in place, and the placements give no reason why

@@ -8,7 +8,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
-	"github.com/skein-dev/skein/internal/nearest"
+	"github.com/skein-dev/skein/agent/internal/nearest"
 )
 
 // NodeLabels yields the labels of each node.

@@ -10,7 +10,7 @@ import (
 
 	"github.com/skein-dev/skein/agent/object/ingress"
 	"github.com/skein-dev/skein/agent/object/kind"
-	"github.com/skein-dev/skein/internal/route"
+	"github.com/skein-dev/skein/internal/network/route"
 )
 
 func (d *description) ingress(ing *networkingv1.Ingress) {

@@ -2,7 +2,7 @@ package printer
 
 import (
 	"github.com/skein-dev/skein/agent/object/placement"
-	"github.com/skein-dev/skein/internal/inplace"
+	"github.com/skein-dev/skein/internal/project/inplace"
 )
 
 func (d *description) projectPlacement(p *placement.ProjectPlacement) {

@@ -5,7 +5,7 @@ import (
 	"strings"
 
 	"github.com/skein-dev/skein/agent/object/kind"
-	"github.com/skein-dev/skein/internal/printable"
+	"github.com/skein-dev/skein/internal/text/printable"
 )
 
 // A page builds text from blocks of "key: value" lines. Blocks are indented under titles, and the

@@ -4,7 +4,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/skein-dev/skein/internal/depgraph"
+	"github.com/skein-dev/skein/internal/project/depgraph"
 )
 
 // A Run is the plan and the progress of a project's newest release. The leader stores it before

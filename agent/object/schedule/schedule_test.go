@@ -9,7 +9,7 @@ import (
 
 	"pgregory.net/rapid"
 
-	"github.com/skein-dev/skein/internal/testtier"
+	"github.com/skein-dev/skein/internal/dev/testtier"
 )
 
 func mustParse(t testing.TB, text, zone string) *Schedule {

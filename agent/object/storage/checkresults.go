@@ -3,7 +3,7 @@ package storage
 import (
 	"time"
 
-	"github.com/skein-dev/skein/internal/damage"
+	"github.com/skein-dev/skein/internal/storage/damage"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 

@@ -11,7 +11,7 @@ import (
 
 	"github.com/skein-dev/skein/agent/object/kind"
 	"github.com/skein-dev/skein/agent/object/storage/backup"
-	"github.com/skein-dev/skein/internal/mirrorstate"
+	"github.com/skein-dev/skein/internal/storage/mirrorstate"
 )
 
 // FormatVolumeState is the first stored format with the kinds VolumeState and VolumeAssignment.

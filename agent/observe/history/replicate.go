@@ -13,7 +13,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/skein-dev/skein/agent/observe/history/archive"
-	"github.com/skein-dev/skein/internal/notify"
+	"github.com/skein-dev/skein/internal/signals/notify"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 

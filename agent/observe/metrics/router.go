@@ -4,7 +4,7 @@ import (
 	"fmt"
 	"strconv"
 
-	"github.com/skein-dev/skein/internal/routestats"
+	"github.com/skein-dev/skein/internal/network/routestats"
 )
 
 var (

@@ -6,7 +6,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/skein-dev/skein/internal/routestats"
+	"github.com/skein-dev/skein/internal/network/routestats"
 )
 
 func TestRouter(t *testing.T) {

@@ -6,8 +6,8 @@ import (
 	"strings"
 	"time"
 
+	"github.com/skein-dev/skein/agent/internal/delivery"
 	"github.com/skein-dev/skein/agent/object/cluster"
-	"github.com/skein-dev/skein/internal/delivery"
 )
 
 const (

@@ -5,7 +5,7 @@ import (
 	"errors"
 	"time"
 
-	"github.com/skein-dev/skein/internal/delivery"
+	"github.com/skein-dev/skein/agent/internal/delivery"
 )
 
 // maxDeferrals limits the retries for recipients that a mail server has deferred to about an hour.

@@ -15,10 +15,10 @@ import (
 	"sync"
 	"time"
 
+	"github.com/skein-dev/skein/agent/internal/delivery"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/cluster"
 	"github.com/skein-dev/skein/consensus/state"
-	"github.com/skein-dev/skein/internal/delivery"
 	logv1 "github.com/skein-dev/skein/proto/log/v1"
 )
 

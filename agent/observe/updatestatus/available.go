@@ -4,9 +4,9 @@ import (
 	"math"
 	"time"
 
+	"github.com/skein-dev/skein/agent/internal/delivery"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/release"
-	"github.com/skein-dev/skein/internal/delivery"
 )
 
 // Read returns the state of a project's automatic updates. It is empty if the project has none.

@@ -6,8 +6,8 @@ import (
 	"time"
 
 	"github.com/skein-dev/skein/agent/object/release"
-	"github.com/skein-dev/skein/internal/releaseplan"
-	"github.com/skein-dev/skein/internal/route"
+	"github.com/skein-dev/skein/internal/network/route"
+	"github.com/skein-dev/skein/internal/project/releaseplan"
 )
 
 // A Result is how a trial or an automatic update has ended.

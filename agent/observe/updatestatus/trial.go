@@ -9,8 +9,8 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/skein-dev/skein/agent/internal/delivery"
 	"github.com/skein-dev/skein/agent/object/release"
-	"github.com/skein-dev/skein/internal/delivery"
 )
 
 const (

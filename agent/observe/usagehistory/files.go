@@ -15,8 +15,8 @@ import (
 	"slices"
 	"time"
 
-	"github.com/skein-dev/skein/internal/atomicfile"
-	"github.com/skein-dev/skein/internal/usageseries"
+	"github.com/skein-dev/skein/agent/observe/usageseries"
+	"github.com/skein-dev/skein/internal/storage/atomicfile"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 

@@ -4,8 +4,8 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/skein-dev/skein/agent/object"
+	"github.com/skein-dev/skein/agent/observe/usageseries"
 	"github.com/skein-dev/skein/consensus/state"
-	"github.com/skein-dev/skein/internal/usageseries"
 )
 
 // OwnerOf returns the owner under which a Pod's usage is recorded.

@@ -9,7 +9,7 @@ import (
 	"log/slog"
 	"time"
 
-	"github.com/skein-dev/skein/internal/routestats"
+	"github.com/skein-dev/skein/internal/network/routestats"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 

@@ -14,8 +14,8 @@ import (
 	"github.com/google/go-cmp/cmp"
 	"github.com/google/go-cmp/cmp/cmpopts"
 
-	"github.com/skein-dev/skein/internal/routestats"
-	"github.com/skein-dev/skein/internal/usageseries"
+	"github.com/skein-dev/skein/agent/observe/usageseries"
+	"github.com/skein-dev/skein/internal/network/routestats"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 

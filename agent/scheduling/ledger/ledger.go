@@ -13,7 +13,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/skein-dev/skein/internal/headroom"
+	"github.com/skein-dev/skein/internal/storage/headroom"
 )
 
 // A Kind says how a volume uses a node's disk.

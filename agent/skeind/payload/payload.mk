@@ -29,15 +29,15 @@ bin/payload/runc: $(RUNC_DIR)/runc
 	mkdir -p $(@D)
 	install -m 0755 $< $@
 
-bin/payload/resident: $(call sources,runtime/runc/resident internal/atomicfile) go.mod $(PAYLOAD_MK)
+bin/payload/resident: $(call sources,runtime/runc/resident internal/storage/atomicfile) go.mod $(PAYLOAD_MK)
 	CGO_ENABLED=1 $(GO) build $(RUNC_BUILD) -o $@ ./runtime/runc/resident
 	touch $@
 
-bin/payload/skeeper: $(call sources,runtime/shim runtime/shim/skeeper internal/atomicfile)
+bin/payload/skeeper: $(call sources,runtime/shim runtime/shim/skeeper internal/storage/atomicfile)
 	mkdir -p $(@D)
 	$(GO) build -ldflags '-s -w' -o $@ ./runtime/shim/skeeper
 
-bin/payload/demo: $(call sources,runtime/image/demo internal/atomicfile)
+bin/payload/demo: $(call sources,runtime/image/demo internal/storage/atomicfile)
 	mkdir -p $(@D)
 	$(GO) build -ldflags '-s -w' -o $@ ./runtime/image/demo
 

@@ -18,7 +18,7 @@ import (
 
 	"github.com/skein-dev/skein/agent/api/apitest"
 	"github.com/skein-dev/skein/agent/store/webhook"
-	"github.com/skein-dev/skein/internal/outward"
+	"github.com/skein-dev/skein/internal/network/outward"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 

@@ -29,7 +29,7 @@ import (
 	kubejson "k8s.io/apimachinery/pkg/util/json"
 
 	"github.com/skein-dev/skein/consensus/state"
-	"github.com/skein-dev/skein/internal/outward"
+	"github.com/skein-dev/skein/internal/network/outward"
 )
 
 const (

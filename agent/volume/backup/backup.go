@@ -28,9 +28,9 @@ import (
 	"time"
 
 	"github.com/skein-dev/skein/agent/volume/mirror"
-	"github.com/skein-dev/skein/internal/backupsource"
-	"github.com/skein-dev/skein/internal/damage"
-	"github.com/skein-dev/skein/internal/s3bucket"
+	"github.com/skein-dev/skein/internal/backup/backupsource"
+	"github.com/skein-dev/skein/internal/backup/s3bucket"
+	"github.com/skein-dev/skein/internal/storage/damage"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 	"github.com/skein-dev/skein/runtime/volume/archive"
 	"github.com/skein-dev/skein/runtime/volume/mirror/changes"

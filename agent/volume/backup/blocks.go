@@ -8,9 +8,9 @@ import (
 	"slices"
 
 	"github.com/skein-dev/skein/agent/volume/mirror"
-	"github.com/skein-dev/skein/internal/blocks"
-	"github.com/skein-dev/skein/internal/damage"
-	"github.com/skein-dev/skein/internal/grouparchive"
+	"github.com/skein-dev/skein/internal/backup/blocks"
+	"github.com/skein-dev/skein/internal/backup/grouparchive"
+	"github.com/skein-dev/skein/internal/storage/damage"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 	"github.com/skein-dev/skein/runtime/volume/archive"
 	"github.com/skein-dev/skein/runtime/volume/mirror/changes"

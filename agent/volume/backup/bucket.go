@@ -12,7 +12,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/skein-dev/skein/internal/s3bucket"
+	"github.com/skein-dev/skein/internal/backup/s3bucket"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 

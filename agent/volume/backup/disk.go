@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/skein-dev/skein/agent/volume/freeze"
-	"github.com/skein-dev/skein/internal/backupsource"
+	"github.com/skein-dev/skein/internal/backup/backupsource"
 	"github.com/skein-dev/skein/runtime/volume"
 	"github.com/skein-dev/skein/runtime/volume/replication"
 )

@@ -6,7 +6,7 @@ import (
 	"strings"
 
 	"github.com/skein-dev/skein/agent/volume/mirror"
-	"github.com/skein-dev/skein/internal/backupsource"
+	"github.com/skein-dev/skein/internal/backup/backupsource"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 

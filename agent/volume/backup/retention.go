@@ -8,7 +8,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/skein-dev/skein/internal/s3bucket"
+	"github.com/skein-dev/skein/internal/backup/s3bucket"
 )
 
 // minBackups is the number of a claim's newest backups that never expire. Without it, the first

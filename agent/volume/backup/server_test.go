@@ -6,7 +6,7 @@ import (
 	"crypto/rand"
 	"testing"
 
-	"github.com/skein-dev/skein/internal/s3bucket/s3test"
+	"github.com/skein-dev/skein/internal/backup/s3bucket/s3test"
 )
 
 func TestRealServer(t *testing.T) {

@@ -7,8 +7,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/skein-dev/skein/internal/blocks"
-	"github.com/skein-dev/skein/internal/damage"
+	"github.com/skein-dev/skein/internal/backup/blocks"
+	"github.com/skein-dev/skein/internal/storage/damage"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 

@@ -13,7 +13,7 @@ import (
 
 	"filippo.io/age"
 
-	"github.com/skein-dev/skein/internal/damage"
+	"github.com/skein-dev/skein/internal/storage/damage"
 	"github.com/skein-dev/skein/runtime/volume/archive"
 )
 

@@ -20,7 +20,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/skein-dev/skein/agent/volume/fileversions"
-	"github.com/skein-dev/skein/internal/fileindex"
+	"github.com/skein-dev/skein/internal/project/fileindex"
 )
 
 // An Edit is a change to the files of one claim. Edits of the same volume must not run concurrently.

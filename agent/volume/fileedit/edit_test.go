@@ -15,7 +15,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/skein-dev/skein/agent/volume/fileversions"
-	"github.com/skein-dev/skein/internal/fileindex"
+	"github.com/skein-dev/skein/internal/project/fileindex"
 )
 
 // files maps paths to contents.

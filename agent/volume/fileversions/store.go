@@ -17,8 +17,8 @@ import (
 	"sync"
 	"time"
 
-	"github.com/skein-dev/skein/internal/atomicfile"
-	"github.com/skein-dev/skein/internal/fileindex"
+	"github.com/skein-dev/skein/internal/project/fileindex"
+	"github.com/skein-dev/skein/internal/storage/atomicfile"
 )
 
 // incomingDir holds the versions that are being received.

@@ -12,7 +12,7 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
-	"github.com/skein-dev/skein/internal/fileindex"
+	"github.com/skein-dev/skein/internal/project/fileindex"
 )
 
 var noon = time.Date(2026, 1, 1, 12, 0, 0, 5e6, time.UTC)

@@ -9,8 +9,8 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/skein-dev/skein/agent/internal/keylock"
 	"github.com/skein-dev/skein/agent/object/storage"
-	"github.com/skein-dev/skein/internal/keylock"
 	"github.com/skein-dev/skein/runtime/volume/replication"
 )
 

@@ -5,7 +5,7 @@ import (
 	"testing"
 
 	"github.com/skein-dev/skein/agent/object/storage"
-	"github.com/skein-dev/skein/internal/mirrorstate"
+	"github.com/skein-dev/skein/internal/storage/mirrorstate"
 )
 
 func TestBackupNeedsSnapshotsOfAllVolumes(t *testing.T) {

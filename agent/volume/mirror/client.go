@@ -16,7 +16,7 @@ import (
 
 	"github.com/skein-dev/skein/agent/object/storage"
 	"github.com/skein-dev/skein/agent/volume/mirror/process"
-	"github.com/skein-dev/skein/internal/mirrorstate"
+	"github.com/skein-dev/skein/internal/storage/mirrorstate"
 )
 
 const (

@@ -10,8 +10,8 @@ import (
 	"time"
 
 	"github.com/skein-dev/skein/agent/object/storage"
-	"github.com/skein-dev/skein/internal/atomicfile"
-	"github.com/skein-dev/skein/internal/damage"
+	"github.com/skein-dev/skein/internal/storage/atomicfile"
+	"github.com/skein-dev/skein/internal/storage/damage"
 	"github.com/skein-dev/skein/runtime/volume"
 	"github.com/skein-dev/skein/runtime/volume/archive"
 	"github.com/skein-dev/skein/runtime/volume/mirror/blockdev"

@@ -11,8 +11,8 @@ import (
 	"time"
 
 	"github.com/skein-dev/skein/agent/volume/mirror/process"
-	"github.com/skein-dev/skein/internal/damage"
-	"github.com/skein-dev/skein/internal/mirrorstate"
+	"github.com/skein-dev/skein/internal/storage/damage"
+	"github.com/skein-dev/skein/internal/storage/mirrorstate"
 )
 
 func TestReportFollowsDamagedFile(t *testing.T) {

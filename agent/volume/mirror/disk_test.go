@@ -4,7 +4,7 @@ import (
 	"os"
 	"testing"
 
-	"github.com/skein-dev/skein/internal/mirrorstate"
+	"github.com/skein-dev/skein/internal/storage/mirrorstate"
 	"github.com/skein-dev/skein/runtime/volume/mirror"
 )
 

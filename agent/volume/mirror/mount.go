@@ -14,8 +14,8 @@ import (
 
 	"github.com/skein-dev/skein/agent/object/storage"
 	"github.com/skein-dev/skein/agent/volume/mirror/process"
-	"github.com/skein-dev/skein/internal/mirrorstate"
-	"github.com/skein-dev/skein/internal/notify"
+	"github.com/skein-dev/skein/internal/signals/notify"
+	"github.com/skein-dev/skein/internal/storage/mirrorstate"
 	"github.com/skein-dev/skein/runtime/volume/mirror/blockdev"
 )
 

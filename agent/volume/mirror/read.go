@@ -17,8 +17,8 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/skein-dev/skein/agent/volume/mirror/process"
-	"github.com/skein-dev/skein/internal/damage"
-	"github.com/skein-dev/skein/internal/mirrorstate"
+	"github.com/skein-dev/skein/internal/storage/damage"
+	"github.com/skein-dev/skein/internal/storage/mirrorstate"
 	"github.com/skein-dev/skein/runtime/runc/transfer"
 	"github.com/skein-dev/skein/runtime/volume/mirror/blockdev"
 )

@@ -4,7 +4,7 @@ import (
 	"testing"
 
 	"github.com/skein-dev/skein/agent/object/storage"
-	"github.com/skein-dev/skein/internal/mirrorstate"
+	"github.com/skein-dev/skein/internal/storage/mirrorstate"
 )
 
 func TestPrimaryWithoutRoomToGrowStaysAvailable(t *testing.T) {

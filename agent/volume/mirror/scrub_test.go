@@ -11,7 +11,7 @@ import (
 	"testing"
 
 	"github.com/skein-dev/skein/agent/volume/mirror/process"
-	"github.com/skein-dev/skein/internal/mirrorstate"
+	"github.com/skein-dev/skein/internal/storage/mirrorstate"
 )
 
 func TestReportNamesDifferingFiles(t *testing.T) {

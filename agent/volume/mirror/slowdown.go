@@ -4,7 +4,7 @@ import (
 	"time"
 
 	"github.com/skein-dev/skein/agent/object/storage"
-	"github.com/skein-dev/skein/internal/mirrorstate"
+	"github.com/skein-dev/skein/internal/storage/mirrorstate"
 )
 
 // Writes count as slowed down if they waited for half of the time in minSlowIntervals of the last

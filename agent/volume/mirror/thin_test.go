@@ -11,7 +11,7 @@ import (
 
 	"github.com/skein-dev/skein/agent/auth/identity"
 	"github.com/skein-dev/skein/agent/object/storage"
-	"github.com/skein-dev/skein/internal/mirrorstate"
+	"github.com/skein-dev/skein/internal/storage/mirrorstate"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 	"github.com/skein-dev/skein/runtime/volume"
 	"github.com/skein-dev/skein/runtime/volume/mirror"

@@ -9,9 +9,9 @@ import (
 	"strings"
 
 	"github.com/skein-dev/skein/agent/object/storage"
-	"github.com/skein-dev/skein/internal/mirrorstate"
-	"github.com/skein-dev/skein/internal/volumename"
-	"github.com/skein-dev/skein/internal/volumename/namemsg"
+	"github.com/skein-dev/skein/internal/storage/mirrorstate"
+	"github.com/skein-dev/skein/internal/storage/volumename"
+	"github.com/skein-dev/skein/internal/storage/volumename/namemsg"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 	"github.com/skein-dev/skein/runtime/volume"
 	"github.com/skein-dev/skein/runtime/volume/mirror"

@@ -13,8 +13,8 @@ import (
 	"github.com/skein-dev/skein/agent/object/core"
 	"github.com/skein-dev/skein/agent/object/podspec"
 	"github.com/skein-dev/skein/agent/object/release"
-	"github.com/skein-dev/skein/internal/volumename"
-	"github.com/skein-dev/skein/internal/volumename/namemsg"
+	"github.com/skein-dev/skein/internal/storage/volumename"
+	"github.com/skein-dev/skein/internal/storage/volumename/namemsg"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 

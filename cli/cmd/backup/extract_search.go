@@ -6,8 +6,8 @@ import (
 	"slices"
 	"time"
 
-	"github.com/skein-dev/skein/internal/clusterbackup"
-	"github.com/skein-dev/skein/internal/extract"
+	"github.com/skein-dev/skein/internal/backup/clusterbackup"
+	"github.com/skein-dev/skein/internal/backup/extract"
 )
 
 // searchTimeout limits the search of other backups for a path.

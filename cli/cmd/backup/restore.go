@@ -22,8 +22,8 @@ import (
 	"github.com/skein-dev/skein/cli/internal/textutil"
 	"github.com/skein-dev/skein/cli/internal/upload"
 	"github.com/skein-dev/skein/cli/internal/wait"
-	"github.com/skein-dev/skein/internal/bytesize"
-	"github.com/skein-dev/skein/internal/clusterbackup"
+	"github.com/skein-dev/skein/internal/backup/clusterbackup"
+	"github.com/skein-dev/skein/internal/text/bytesize"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 

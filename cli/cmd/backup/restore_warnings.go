@@ -1,7 +1,7 @@
 package backup
 
 import (
-	"github.com/skein-dev/skein/internal/fold"
+	"github.com/skein-dev/skein/internal/text/fold"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 

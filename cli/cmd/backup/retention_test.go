@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/skein-dev/skein/cli/internal/cmdutil"
-	"github.com/skein-dev/skein/internal/clusterbackup"
+	"github.com/skein-dev/skein/internal/backup/clusterbackup"
 )
 
 func TestRecordVerification(t *testing.T) {

@@ -19,8 +19,8 @@ import (
 	"github.com/skein-dev/skein/cli/internal/clierr"
 	"github.com/skein-dev/skein/cli/internal/cmdutil"
 	"github.com/skein-dev/skein/cli/internal/textutil"
-	"github.com/skein-dev/skein/internal/clusterbackup"
-	"github.com/skein-dev/skein/internal/s3bucket"
+	"github.com/skein-dev/skein/internal/backup/clusterbackup"
+	"github.com/skein-dev/skein/internal/backup/s3bucket"
 )
 
 // backupLocation is a directory or bucket that holds cluster backups.

@@ -21,7 +21,7 @@ import (
 	"github.com/skein-dev/skein/cli/internal/site"
 	"github.com/skein-dev/skein/cli/internal/spec"
 	"github.com/skein-dev/skein/cli/internal/wait"
-	"github.com/skein-dev/skein/internal/idn"
+	"github.com/skein-dev/skein/internal/network/idn"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 

@@ -11,7 +11,7 @@ import (
 
 	"github.com/skein-dev/skein/cli/internal/clierr"
 	"github.com/skein-dev/skein/cli/internal/cmdutil"
-	"github.com/skein-dev/skein/internal/printable"
+	"github.com/skein-dev/skein/internal/text/printable"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 

@@ -8,7 +8,7 @@ import (
 	"strings"
 
 	"github.com/skein-dev/skein/cli/internal/clierr"
-	"github.com/skein-dev/skein/internal/damage"
+	"github.com/skein-dev/skein/internal/storage/damage"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 

@@ -19,8 +19,8 @@ import (
 	"github.com/skein-dev/skein/cli/internal/spec"
 	"github.com/skein-dev/skein/cli/internal/target"
 	"github.com/skein-dev/skein/cli/internal/textutil"
-	"github.com/skein-dev/skein/internal/bytesize"
-	"github.com/skein-dev/skein/internal/fold"
+	"github.com/skein-dev/skein/internal/text/bytesize"
+	"github.com/skein-dev/skein/internal/text/fold"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 

@@ -9,7 +9,7 @@ import (
 	"testing"
 
 	"github.com/skein-dev/skein/cli/internal/clitest"
-	"github.com/skein-dev/skein/internal/grouparchive"
+	"github.com/skein-dev/skein/internal/backup/grouparchive"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 

@@ -7,7 +7,7 @@ import (
 
 	"github.com/skein-dev/skein/cli/internal/cmdutil"
 	"github.com/skein-dev/skein/cli/internal/output"
-	"github.com/skein-dev/skein/internal/bytesize"
+	"github.com/skein-dev/skein/internal/text/bytesize"
 )
 
 // progressInterval is how often the progress of a transfer between a node and a bucket is requested.

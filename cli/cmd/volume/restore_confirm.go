@@ -16,8 +16,8 @@ import (
 	"github.com/skein-dev/skein/cli/internal/clierr"
 	"github.com/skein-dev/skein/cli/internal/cmdutil"
 	"github.com/skein-dev/skein/cli/internal/textutil"
-	"github.com/skein-dev/skein/internal/grouparchive"
-	"github.com/skein-dev/skein/internal/interrupt"
+	"github.com/skein-dev/skein/internal/backup/grouparchive"
+	"github.com/skein-dev/skein/internal/signals/interrupt"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 

@@ -16,7 +16,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/skein-dev/skein/internal/testcgroup"
+	"github.com/skein-dev/skein/internal/dev/testcgroup"
 )
 
 // docker is a private Docker Engine in its own mount, network and PID namespaces.

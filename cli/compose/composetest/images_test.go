@@ -24,7 +24,7 @@ import (
 	"github.com/google/go-containerregistry/pkg/v1/tarball"
 	"go.yaml.in/yaml/v3"
 
-	"github.com/skein-dev/skein/internal/testregistry"
+	"github.com/skein-dev/skein/internal/dev/testregistry"
 )
 
 // registry serves the images of the scenarios on the loopback interface.

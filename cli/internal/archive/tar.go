@@ -12,7 +12,7 @@ import (
 	"strings"
 
 	"github.com/skein-dev/skein/cli/internal/clierr"
-	"github.com/skein-dev/skein/internal/tarcopy"
+	"github.com/skein-dev/skein/internal/backup/tarcopy"
 )
 
 // CheckReadable returns an error if from does not exist or is a symbolic link.

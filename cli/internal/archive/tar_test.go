@@ -10,7 +10,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/skein-dev/skein/internal/tarcopy"
+	"github.com/skein-dev/skein/internal/backup/tarcopy"
 )
 
 // containerArchive returns a tar archive as a container sends it: b is a hard link to a, and c

@@ -11,7 +11,7 @@ import (
 
 	"golang.org/x/sync/singleflight"
 
-	"github.com/skein-dev/skein/internal/apiservers"
+	"github.com/skein-dev/skein/internal/protocol/apiservers"
 )
 
 const (

@@ -9,8 +9,8 @@ import (
 	"path/filepath"
 	"slices"
 
-	"github.com/skein-dev/skein/internal/apiservers"
-	"github.com/skein-dev/skein/internal/atomicfile"
+	"github.com/skein-dev/skein/internal/protocol/apiservers"
+	"github.com/skein-dev/skein/internal/storage/atomicfile"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 

@@ -8,7 +8,7 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/skein-dev/skein/cli/internal/clitest"
-	"github.com/skein-dev/skein/internal/testtier"
+	"github.com/skein-dev/skein/internal/dev/testtier"
 )
 
 func TestParseCAPin(t *testing.T) {

@@ -12,7 +12,7 @@ import (
 	"connectrpc.com/connect/v2/connectproto"
 	"github.com/urfave/cli/v2"
 
-	"github.com/skein-dev/skein/internal/interrupt"
+	"github.com/skein-dev/skein/internal/signals/interrupt"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 

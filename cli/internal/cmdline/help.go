@@ -10,7 +10,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"github.com/skein-dev/skein/cli/internal/cmdutil"
-	"github.com/skein-dev/skein/internal/textwrap"
+	"github.com/skein-dev/skein/internal/text/textwrap"
 )
 
 // rootExamples are the first commands for a new user to try.

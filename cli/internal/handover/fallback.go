@@ -8,8 +8,8 @@ import (
 	"github.com/skein-dev/skein/cli/internal/client"
 	"github.com/skein-dev/skein/cli/internal/clierr"
 	"github.com/skein-dev/skein/cli/internal/project/options"
-	"github.com/skein-dev/skein/internal/dockerengine"
-	"github.com/skein-dev/skein/internal/dockerproject"
+	"github.com/skein-dev/skein/internal/docker/dockerengine"
+	"github.com/skein-dev/skein/internal/docker/dockerproject"
 )
 
 // A FallbackError reports a fallback that has ended without restoring the state from before the move. Its

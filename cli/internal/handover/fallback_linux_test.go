@@ -10,9 +10,9 @@ import (
 
 	"github.com/moby/moby/api/types/network"
 
-	"github.com/skein-dev/skein/internal/composenet"
-	"github.com/skein-dev/skein/internal/dockerengine"
-	"github.com/skein-dev/skein/internal/dockerproject"
+	"github.com/skein-dev/skein/internal/docker/dockerengine"
+	"github.com/skein-dev/skein/internal/docker/dockerproject"
+	"github.com/skein-dev/skein/internal/project/composenet"
 )
 
 func fallBack(ctx context.Context, m *Move) error { return m.FallBack(ctx, "a check has failed") }

@@ -9,8 +9,8 @@ import (
 	"connectrpc.com/connect/v2"
 
 	"github.com/skein-dev/skein/cli/internal/client"
-	"github.com/skein-dev/skein/internal/dockerengine"
-	"github.com/skein-dev/skein/internal/imagename"
+	"github.com/skein-dev/skein/internal/docker/dockerengine"
+	"github.com/skein-dev/skein/internal/project/imagename"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 

@@ -18,8 +18,8 @@ import (
 	"github.com/skein-dev/skein/cli/internal/clierr"
 	"github.com/skein-dev/skein/cli/internal/project/images"
 	"github.com/skein-dev/skein/cli/internal/upload"
-	"github.com/skein-dev/skein/internal/dockerengine"
-	"github.com/skein-dev/skein/internal/imagename"
+	"github.com/skein-dev/skein/internal/docker/dockerengine"
+	"github.com/skein-dev/skein/internal/project/imagename"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 

@@ -13,7 +13,7 @@ import (
 	"github.com/moby/moby/api/types/image"
 
 	"github.com/skein-dev/skein/cli/compose"
-	"github.com/skein-dev/skein/internal/dockerengine"
+	"github.com/skein-dev/skein/internal/docker/dockerengine"
 )
 
 func TestPlanImagesTakesWhatRuns(t *testing.T) {

@@ -13,7 +13,7 @@ import (
 
 	"github.com/skein-dev/skein/cli/internal/clierr"
 	"github.com/skein-dev/skein/cli/internal/volumeswap"
-	"github.com/skein-dev/skein/internal/dockerproject"
+	"github.com/skein-dev/skein/internal/docker/dockerproject"
 )
 
 // A Move gives a group of projects to Docker. Their journals suffice to continue it, and have one phase.

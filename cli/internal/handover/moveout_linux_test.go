@@ -10,7 +10,7 @@ import (
 	"testing/synctest"
 
 	"github.com/skein-dev/skein/cli/internal/clierr"
-	"github.com/skein-dev/skein/internal/dockerproject"
+	"github.com/skein-dev/skein/internal/docker/dockerproject"
 )
 
 func TestVolumeThatIsDeletedDuringAMoveKeepsItsClaim(t *testing.T) {

@@ -8,7 +8,7 @@ import (
 
 	"github.com/skein-dev/skein/cli/internal/client"
 	"github.com/skein-dev/skein/cli/internal/project/live"
-	"github.com/skein-dev/skein/internal/composenet"
+	"github.com/skein-dev/skein/internal/project/composenet"
 )
 
 // Networks returns the records from Docker of a project's networks, and of those with the other names.

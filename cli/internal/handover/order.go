@@ -5,8 +5,8 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/skein-dev/skein/internal/depgraph"
-	"github.com/skein-dev/skein/internal/dockerengine"
+	"github.com/skein-dev/skein/internal/docker/dockerengine"
+	"github.com/skein-dev/skein/internal/project/depgraph"
 )
 
 // stopOrder groups services into the steps in which they stop: each before its dependencies, and those

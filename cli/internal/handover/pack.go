@@ -7,7 +7,7 @@ import (
 	"github.com/skein-dev/skein/cli/internal/cmdutil"
 	"github.com/skein-dev/skein/cli/internal/volumearchive"
 	"github.com/skein-dev/skein/cli/internal/volumesource"
-	"github.com/skein-dev/skein/internal/dockerproject"
+	"github.com/skein-dev/skein/internal/docker/dockerproject"
 )
 
 // pack writes the files at a volume's path as an archive. It is complete only if pack returns nil.

@@ -10,9 +10,9 @@ import (
 	"github.com/moby/moby/api/types/container"
 
 	"github.com/skein-dev/skein/cli/internal/client"
-	"github.com/skein-dev/skein/internal/depgraph"
-	"github.com/skein-dev/skein/internal/dockerengine"
-	"github.com/skein-dev/skein/internal/dockerproject"
+	"github.com/skein-dev/skein/internal/docker/dockerengine"
+	"github.com/skein-dev/skein/internal/docker/dockerproject"
+	"github.com/skein-dev/skein/internal/project/depgraph"
 )
 
 const (

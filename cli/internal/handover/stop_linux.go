@@ -12,8 +12,8 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/skein-dev/skein/cli/internal/client"
-	"github.com/skein-dev/skein/internal/containerstop"
-	"github.com/skein-dev/skein/internal/dockerengine"
+	"github.com/skein-dev/skein/internal/docker/containerstop"
+	"github.com/skein-dev/skein/internal/docker/dockerengine"
 )
 
 // signalProcesses returns when a container's first process has exited, or must be killed.

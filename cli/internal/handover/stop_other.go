@@ -6,7 +6,7 @@ import (
 	"context"
 	"time"
 
-	"github.com/skein-dev/skein/internal/dockerengine"
+	"github.com/skein-dev/skein/internal/docker/dockerengine"
 )
 
 func (h *Host) signalProcesses(context.Context, dockerengine.Container, time.Duration, time.Duration) (mustKill bool, _ error) {

@@ -19,7 +19,7 @@ import (
 	"github.com/skein-dev/skein/cli/internal/resource"
 	"github.com/skein-dev/skein/cli/internal/textutil"
 	"github.com/skein-dev/skein/cli/internal/wait"
-	"github.com/skein-dev/skein/internal/interrupt"
+	"github.com/skein-dev/skein/internal/signals/interrupt"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 

@@ -8,7 +8,7 @@ import (
 	"github.com/skein-dev/skein/cli/compose"
 	"github.com/skein-dev/skein/cli/internal/client"
 	"github.com/skein-dev/skein/cli/internal/volumesource"
-	"github.com/skein-dev/skein/internal/fileindex"
+	"github.com/skein-dev/skein/internal/project/fileindex"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 

@@ -12,7 +12,7 @@ import (
 	"slices"
 
 	"github.com/skein-dev/skein/cli/compose"
-	"github.com/skein-dev/skein/internal/fileindex"
+	"github.com/skein-dev/skein/internal/project/fileindex"
 )
 
 // localPath returns the path of dir with symbolic links resolved.

@@ -6,7 +6,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/skein-dev/skein/internal/bytesize"
+	"github.com/skein-dev/skein/internal/text/bytesize"
 )
 
 const (

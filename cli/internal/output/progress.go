@@ -8,7 +8,7 @@ import (
 	"sync"
 
 	"github.com/skein-dev/skein/cli/internal/textutil"
-	"github.com/skein-dev/skein/internal/textwrap"
+	"github.com/skein-dev/skein/internal/text/textwrap"
 )
 
 // Progress displays the progress of a change. On a terminal, it redraws a summary line and one line

@@ -7,8 +7,8 @@ import (
 	"time"
 
 	"github.com/skein-dev/skein/cli/internal/textutil"
-	"github.com/skein-dev/skein/internal/printable"
-	"github.com/skein-dev/skein/internal/textwrap"
+	"github.com/skein-dev/skein/internal/text/printable"
+	"github.com/skein-dev/skein/internal/text/textwrap"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 

@@ -8,8 +8,8 @@ import (
 
 	"pgregory.net/rapid"
 
-	"github.com/skein-dev/skein/internal/testtier"
-	"github.com/skein-dev/skein/internal/textwrap"
+	"github.com/skein-dev/skein/internal/dev/testtier"
+	"github.com/skein-dev/skein/internal/text/textwrap"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 

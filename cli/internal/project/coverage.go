@@ -10,8 +10,8 @@ import (
 	"github.com/skein-dev/skein/cli/internal/cmdutil"
 	"github.com/skein-dev/skein/cli/internal/project/options"
 	"github.com/skein-dev/skein/cli/internal/project/preflight"
-	"github.com/skein-dev/skein/internal/autoupdate"
-	"github.com/skein-dev/skein/internal/releaseplan"
+	"github.com/skein-dev/skein/internal/project/autoupdate"
+	"github.com/skein-dev/skein/internal/project/releaseplan"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 

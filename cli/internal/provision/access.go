@@ -18,7 +18,7 @@ import (
 	"github.com/skein-dev/skein/cli/internal/clierr"
 	"github.com/skein-dev/skein/cli/internal/cmdutil"
 	"github.com/skein-dev/skein/cli/internal/kubeconfig"
-	"github.com/skein-dev/skein/internal/apiservers"
+	"github.com/skein-dev/skein/internal/protocol/apiservers"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 

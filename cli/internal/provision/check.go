@@ -9,8 +9,8 @@ import (
 	"time"
 
 	"github.com/skein-dev/skein/cli/internal/release"
-	"github.com/skein-dev/skein/internal/buildversion"
-	"github.com/skein-dev/skein/internal/bytesize"
+	"github.com/skein-dev/skein/internal/protocol/buildversion"
+	"github.com/skein-dev/skein/internal/text/bytesize"
 )
 
 const (

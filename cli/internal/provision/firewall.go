@@ -9,7 +9,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/skein-dev/skein/internal/packetfilter"
+	"github.com/skein-dev/skein/internal/network/packetfilter"
 )
 
 // A firewall is the output of firewall.sh.

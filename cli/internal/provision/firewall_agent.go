@@ -10,8 +10,8 @@ import (
 	"strings"
 
 	"github.com/skein-dev/skein/cli/internal/clierr"
-	"github.com/skein-dev/skein/internal/hostinfo"
-	"github.com/skein-dev/skein/internal/packetfilter"
+	"github.com/skein-dev/skein/internal/network/packetfilter"
+	"github.com/skein-dev/skein/internal/protocol/hostinfo"
 )
 
 // dockerUnit is the unit with which version 0.7.0 restored its rules in DOCKER-USER at each boot.

@@ -6,7 +6,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/skein-dev/skein/internal/packetfilter"
+	"github.com/skein-dev/skein/internal/network/packetfilter"
 )
 
 // findPeers returns the source addresses of the cluster's nodes and of the listed hosts.

@@ -7,7 +7,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/skein-dev/skein/internal/packetfilter"
+	"github.com/skein-dev/skein/internal/network/packetfilter"
 )
 
 // These mark the rules for other nodes, which are the only rules that this package deletes.

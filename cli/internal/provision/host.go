@@ -25,8 +25,8 @@ import (
 	"github.com/skein-dev/skein/cli/internal/clierr"
 	"github.com/skein-dev/skein/cli/internal/release"
 	"github.com/skein-dev/skein/cli/internal/sshshell"
-	"github.com/skein-dev/skein/internal/apiservers"
-	"github.com/skein-dev/skein/internal/hostinfo"
+	"github.com/skein-dev/skein/internal/protocol/apiservers"
+	"github.com/skein-dev/skein/internal/protocol/hostinfo"
 )
 
 // A host is a server on the command line, and what is known about it.

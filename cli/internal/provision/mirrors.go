@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/skein-dev/skein/cli/internal/mirrordefault"
-	"github.com/skein-dev/skein/internal/mirrorstate"
+	"github.com/skein-dev/skein/internal/storage/mirrorstate"
 )
 
 // A mirrorChoice is the content of mirrorChoiceFile on a host. The cluster cannot hold this record,

@@ -7,7 +7,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/skein-dev/skein/internal/hostinfo"
+	"github.com/skein-dev/skein/internal/protocol/hostinfo"
 )
 
 // The UDP ports of Pod traffic.

@@ -12,8 +12,8 @@ import (
 	"github.com/skein-dev/skein/cli/internal/clierr"
 	"github.com/skein-dev/skein/cli/internal/mirrordefault"
 	"github.com/skein-dev/skein/cli/internal/release"
-	"github.com/skein-dev/skein/internal/hostinfo"
-	"github.com/skein-dev/skein/internal/mirrorstate"
+	"github.com/skein-dev/skein/internal/protocol/hostinfo"
+	"github.com/skein-dev/skein/internal/storage/mirrorstate"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 

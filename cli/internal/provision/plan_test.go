@@ -11,7 +11,7 @@ import (
 
 	"github.com/skein-dev/skein/cli/internal/clierr"
 	"github.com/skein-dev/skein/cli/internal/release"
-	"github.com/skein-dev/skein/internal/hostinfo"
+	"github.com/skein-dev/skein/internal/protocol/hostinfo"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 

@@ -17,7 +17,7 @@ import (
 	"github.com/klauspost/compress/zstd"
 	"github.com/ulikunitz/xz"
 
-	"github.com/skein-dev/skein/internal/buildversion"
+	"github.com/skein-dev/skein/internal/protocol/buildversion"
 )
 
 // describe reads the version and the architecture from a file's contents, because files get

@@ -17,7 +17,7 @@ import (
 
 	"github.com/ulikunitz/xz"
 
-	"github.com/skein-dev/skein/internal/buildversion"
+	"github.com/skein-dev/skein/internal/protocol/buildversion"
 )
 
 func writeTar(w io.WriteCloser, name, text string) {

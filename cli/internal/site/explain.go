@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/skein-dev/skein/cli/internal/cmdutil"
-	"github.com/skein-dev/skein/internal/printable"
+	"github.com/skein-dev/skein/internal/text/printable"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 

@@ -18,7 +18,7 @@ import (
 	"testing/iotest"
 	"time"
 
-	"github.com/skein-dev/skein/internal/testsshd"
+	"github.com/skein-dev/skein/internal/dev/testsshd"
 )
 
 var server = Destination{User: "root", Host: "server"}

@@ -4,7 +4,7 @@ import (
 	"archive/tar"
 	"io"
 
-	"github.com/skein-dev/skein/internal/sparsetar"
+	"github.com/skein-dev/skein/internal/backup/sparsetar"
 )
 
 // minHoles is the length of holes from which a file is written without them.

@@ -10,7 +10,7 @@ import (
 	"path/filepath"
 
 	"github.com/skein-dev/skein/cli/internal/clierr"
-	"github.com/skein-dev/skein/internal/sparsetar"
+	"github.com/skein-dev/skein/internal/backup/sparsetar"
 )
 
 // A stamp changes whenever a file is written or replaced.

@@ -17,7 +17,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 	"golang.org/x/sys/unix"
 
-	"github.com/skein-dev/skein/internal/testsshd"
+	"github.com/skein-dev/skein/internal/dev/testsshd"
 	"github.com/skein-dev/skein/runtime/volume/xattr"
 )
 

@@ -17,7 +17,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/skein-dev/skein/cli/internal/volumearchive"
-	"github.com/skein-dev/skein/internal/tarcopy"
+	"github.com/skein-dev/skein/internal/backup/tarcopy"
 )
 
 // dataDir is the directory of a volume archive that has the files.

@@ -27,7 +27,7 @@ type SaveVolumeRequest struct {
 	Claim     string                 `protobuf:"bytes,2,opt,name=claim,proto3" json:"claim,omitempty"`
 	Remains   string                 `protobuf:"bytes,3,opt,name=remains,proto3" json:"remains,omitempty"` // save the data that a previous owner left on this node; empty saves the current data
 	// Save all claims of the claim's consistency group, from one freeze. The stream is then a group
-	// archive (package internal/grouparchive), unless the claim is alone in its group.
+	// archive (package internal/backup/grouparchive), unless the claim is alone in its group.
 	Group         bool `protobuf:"varint,4,opt,name=group,proto3" json:"group,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

@@ -10,7 +10,7 @@ import (
 	"regexp"
 	"sync"
 
-	"github.com/skein-dev/skein/internal/atomicfile"
+	"github.com/skein-dev/skein/internal/storage/atomicfile"
 )
 
 // orderNumber matches the number of an order, which is also the name of its file.

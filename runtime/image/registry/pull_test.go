@@ -17,7 +17,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/skein-dev/skein/internal/testtier"
+	"github.com/skein-dev/skein/internal/dev/testtier"
 	"github.com/skein-dev/skein/runtime/image"
 )
 

@@ -22,7 +22,7 @@ import (
 	"github.com/google/go-containerregistry/pkg/v1/random"
 	"github.com/google/go-containerregistry/pkg/v1/remote"
 
-	"github.com/skein-dev/skein/internal/testregistry"
+	"github.com/skein-dev/skein/internal/dev/testregistry"
 	"github.com/skein-dev/skein/runtime/image"
 )
 

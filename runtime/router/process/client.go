@@ -9,8 +9,8 @@ import (
 	"sync"
 	"time"
 
-	"github.com/skein-dev/skein/internal/notify"
-	"github.com/skein-dev/skein/internal/routestats"
+	"github.com/skein-dev/skein/internal/network/routestats"
+	"github.com/skein-dev/skein/internal/signals/notify"
 )
 
 // A router is killed if it has not responded for hangTicks pings. Counting pings instead of elapsed

@@ -13,7 +13,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/skein-dev/skein/internal/notify"
+	"github.com/skein-dev/skein/internal/signals/notify"
 )
 
 // A Log is one of the router's logs.

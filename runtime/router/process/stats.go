@@ -5,7 +5,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/skein-dev/skein/internal/routestats"
+	"github.com/skein-dev/skein/internal/network/routestats"
 	"github.com/skein-dev/skein/runtime/router"
 )
 

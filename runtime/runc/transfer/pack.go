@@ -14,7 +14,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/skein-dev/skein/internal/tarcopy"
+	"github.com/skein-dev/skein/internal/backup/tarcopy"
 )
 
 type inode struct{ dev, number uint64 }

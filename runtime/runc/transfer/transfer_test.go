@@ -15,7 +15,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/skein-dev/skein/internal/tarcopy"
+	"github.com/skein-dev/skein/internal/backup/tarcopy"
 )
 
 // tree lists the names, modes, link targets and contents of the files under dir.

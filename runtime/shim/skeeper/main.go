@@ -23,7 +23,7 @@ import (
 	"runtime"
 	"syscall"
 
-	"github.com/skein-dev/skein/internal/atomicfile"
+	"github.com/skein-dev/skein/internal/storage/atomicfile"
 	"github.com/skein-dev/skein/runtime/shim"
 )
 

@@ -9,7 +9,7 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/skein-dev/skein/internal/atomicfile"
+	"github.com/skein-dev/skein/internal/storage/atomicfile"
 	"github.com/skein-dev/skein/runtime/shim"
 )
 

@@ -26,7 +26,7 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/skein-dev/skein/internal/sparsetar"
+	"github.com/skein-dev/skein/internal/backup/sparsetar"
 )
 
 // Top-level names in an archive.

@@ -10,8 +10,8 @@ import (
 
 	"github.com/zeebo/xxh3"
 
-	"github.com/skein-dev/skein/internal/blocks"
-	"github.com/skein-dev/skein/internal/sparsetar"
+	"github.com/skein-dev/skein/internal/backup/blocks"
+	"github.com/skein-dev/skein/internal/backup/sparsetar"
 )
 
 // A file with a blockChecksum has this PAX comment, followed by the size of its blocks.

@@ -10,7 +10,7 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
-	"github.com/skein-dev/skein/internal/blocks"
+	"github.com/skein-dev/skein/internal/backup/blocks"
 	"github.com/skein-dev/skein/runtime/volume/replication"
 )
 

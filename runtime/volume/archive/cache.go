@@ -11,7 +11,7 @@ import (
 	"github.com/zeebo/xxh3"
 	"golang.org/x/sys/unix"
 
-	"github.com/skein-dev/skein/internal/blocks"
+	"github.com/skein-dev/skein/internal/backup/blocks"
 	"github.com/skein-dev/skein/runtime/volume/ext4"
 	"github.com/skein-dev/skein/runtime/volume/mirror/changes"
 	"github.com/skein-dev/skein/runtime/volume/replication"

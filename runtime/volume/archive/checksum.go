@@ -7,7 +7,7 @@ import (
 	"hash"
 	"io"
 
-	"github.com/skein-dev/skein/internal/sparsetar"
+	"github.com/skein-dev/skein/internal/backup/sparsetar"
 )
 
 // checksum computes the checksum of a file from its data, which must be added in ascending order.

@@ -9,7 +9,7 @@ import (
 	"path/filepath"
 	"strings"
 
-	"github.com/skein-dev/skein/internal/sparsetar"
+	"github.com/skein-dev/skein/internal/backup/sparsetar"
 )
 
 // Names are escaped as in sha256sum: a line that starts with a backslash has its backslashes,

@@ -11,7 +11,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/skein-dev/skein/internal/sparsetar"
+	"github.com/skein-dev/skein/internal/backup/sparsetar"
 	"github.com/skein-dev/skein/runtime/disk"
 )
 

@@ -11,7 +11,7 @@ import (
 	"maps"
 	"strings"
 
-	"github.com/skein-dev/skein/internal/sparsetar"
+	"github.com/skein-dev/skein/internal/backup/sparsetar"
 	"github.com/skein-dev/skein/runtime/disk"
 )
 

@@ -18,7 +18,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 	"golang.org/x/sys/unix"
 
-	"github.com/skein-dev/skein/internal/sparsetar"
+	"github.com/skein-dev/skein/internal/backup/sparsetar"
 )
 
 // newTestVolume creates a directory with every type of file.

@@ -11,7 +11,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/skein-dev/skein/internal/sparsetar"
+	"github.com/skein-dev/skein/internal/backup/sparsetar"
 )
 
 // hugeSize is far more than a test could read or hash before it times out.

@@ -3,7 +3,7 @@ package mirror
 import (
 	"time"
 
-	"github.com/skein-dev/skein/internal/headroom"
+	"github.com/skein-dev/skein/internal/storage/headroom"
 	"github.com/skein-dev/skein/runtime/volume/mirror/undo"
 )
 

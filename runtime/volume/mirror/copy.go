@@ -14,8 +14,8 @@ import (
 	"sync"
 	"time"
 
-	"github.com/skein-dev/skein/internal/mirrorstate"
-	"github.com/skein-dev/skein/internal/notify"
+	"github.com/skein-dev/skein/internal/signals/notify"
+	"github.com/skein-dev/skein/internal/storage/mirrorstate"
 )
 
 const (

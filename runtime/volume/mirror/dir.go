@@ -12,7 +12,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/skein-dev/skein/internal/atomicfile"
+	"github.com/skein-dev/skein/internal/storage/atomicfile"
 	"github.com/skein-dev/skein/runtime/volume/mirror/undo"
 )
 

@@ -8,7 +8,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/skein-dev/skein/internal/mirrorstate"
+	"github.com/skein-dev/skein/internal/storage/mirrorstate"
 	"github.com/skein-dev/skein/runtime/volume/mirror/sums"
 	"github.com/skein-dev/skein/runtime/volume/mirror/undo"
 )

@@ -3,7 +3,7 @@ package mirror
 import (
 	"time"
 
-	"github.com/skein-dev/skein/internal/mirrorstate"
+	"github.com/skein-dev/skein/internal/storage/mirrorstate"
 )
 
 // grants records when a copy has granted leases. The start of the copy counts as a grant in an

@@ -4,7 +4,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/skein-dev/skein/internal/mirrorstate"
+	"github.com/skein-dev/skein/internal/storage/mirrorstate"
 )
 
 func TestOnlyFirstPrimaryOfAdoptedImageWaitsForNoLease(t *testing.T) {

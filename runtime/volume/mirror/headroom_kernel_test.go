@@ -8,7 +8,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/skein-dev/skein/internal/headroom"
+	"github.com/skein-dev/skein/internal/storage/headroom"
 	"github.com/skein-dev/skein/runtime/volume/mirror"
 	"github.com/skein-dev/skein/runtime/volume/mirror/undo"
 )

@@ -5,8 +5,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/skein-dev/skein/internal/headroom"
-	"github.com/skein-dev/skein/internal/mirrorstate"
+	"github.com/skein-dev/skein/internal/storage/headroom"
+	"github.com/skein-dev/skein/internal/storage/mirrorstate"
 )
 
 func TestIdleSingleCopyWakesOncePerSecond(t *testing.T) {

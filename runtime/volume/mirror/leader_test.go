@@ -6,7 +6,7 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/skein-dev/skein/internal/mirrorstate"
+	"github.com/skein-dev/skein/internal/storage/mirrorstate"
 )
 
 const maxProposalDelay = 4 * time.Second

@@ -7,8 +7,8 @@ import (
 	"io/fs"
 	"time"
 
-	"github.com/skein-dev/skein/internal/dupfile"
-	"github.com/skein-dev/skein/internal/mirrorstate"
+	"github.com/skein-dev/skein/internal/storage/dupfile"
+	"github.com/skein-dev/skein/internal/storage/mirrorstate"
 )
 
 // Meta is what a copy stores about itself.

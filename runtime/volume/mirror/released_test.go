@@ -9,7 +9,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/skein-dev/skein/internal/mirrorstate"
+	"github.com/skein-dev/skein/internal/storage/mirrorstate"
 )
 
 // releasedVolume is a directory that release 0.7.0 has converted into a volume.

@@ -3,7 +3,7 @@ package mirror
 import (
 	"crypto/rand"
 
-	"github.com/skein-dev/skein/internal/mirrorstate"
+	"github.com/skein-dev/skein/internal/storage/mirrorstate"
 )
 
 // storeStart returns the start with which the copy requests an epoch, once that is durable. All

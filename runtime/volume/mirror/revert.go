@@ -8,8 +8,8 @@ import (
 	"fmt"
 	"slices"
 
-	"github.com/skein-dev/skein/internal/bytesize"
-	"github.com/skein-dev/skein/internal/mirrorstate"
+	"github.com/skein-dev/skein/internal/storage/mirrorstate"
+	"github.com/skein-dev/skein/internal/text/bytesize"
 	"github.com/skein-dev/skein/runtime/volume/mirror/undo"
 )
 

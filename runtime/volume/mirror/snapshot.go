@@ -6,8 +6,8 @@ import (
 	"slices"
 	"time"
 
-	"github.com/skein-dev/skein/internal/headroom"
-	"github.com/skein-dev/skein/internal/mirrorstate"
+	"github.com/skein-dev/skein/internal/storage/headroom"
+	"github.com/skein-dev/skein/internal/storage/mirrorstate"
 	"github.com/skein-dev/skein/runtime/volume/mirror/undo"
 )
 

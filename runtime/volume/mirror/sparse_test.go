@@ -10,8 +10,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/skein-dev/skein/internal/mirrorstate"
-	"github.com/skein-dev/skein/internal/notify"
+	"github.com/skein-dev/skein/internal/signals/notify"
+	"github.com/skein-dev/skein/internal/storage/mirrorstate"
 	"github.com/skein-dev/skein/runtime/volume/mirror"
 )
 

@@ -10,7 +10,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/skein-dev/skein/internal/mirrorstate"
+	"github.com/skein-dev/skein/internal/storage/mirrorstate"
 	"github.com/skein-dev/skein/runtime/volume/mirror/undo"
 )
 

@@ -7,7 +7,7 @@ import (
 	"slices"
 	"syscall"
 
-	"github.com/skein-dev/skein/internal/mirrorstate"
+	"github.com/skein-dev/skein/internal/storage/mirrorstate"
 	"github.com/skein-dev/skein/runtime/volume/mirror/sums"
 )
 

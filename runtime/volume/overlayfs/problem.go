@@ -10,8 +10,8 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/skein-dev/skein/internal/bytesize"
-	"github.com/skein-dev/skein/internal/headroom"
+	"github.com/skein-dev/skein/internal/storage/headroom"
+	"github.com/skein-dev/skein/internal/text/bytesize"
 	"github.com/skein-dev/skein/runtime/disk"
 )
 

@@ -9,7 +9,7 @@ import (
 	"strings"
 	"sync"
 
-	"github.com/skein-dev/skein/internal/atomicfile"
+	"github.com/skein-dev/skein/internal/storage/atomicfile"
 )
 
 // The replicas of a group are committed in two phases. Each receiver first makes its changes

@@ -8,7 +8,7 @@ import (
 	"os"
 	"testing"
 
-	"github.com/skein-dev/skein/internal/testtier"
+	"github.com/skein-dev/skein/internal/dev/testtier"
 )
 
 // randomVolume is a volume that changes randomly. It records each of its states.

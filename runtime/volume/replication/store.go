@@ -17,8 +17,8 @@ import (
 	"sync"
 	"time"
 
-	"github.com/skein-dev/skein/internal/atomicfile"
-	"github.com/skein-dev/skein/internal/dupfile"
+	"github.com/skein-dev/skein/internal/storage/atomicfile"
+	"github.com/skein-dev/skein/internal/storage/dupfile"
 )
 
 // Names within a store. A volume is the directory dir/ID, as laid out by runtime/volume.

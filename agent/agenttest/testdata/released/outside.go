@@ -11,7 +11,7 @@ import (
 	"github.com/johannesboyne/gofakes3"
 	"github.com/johannesboyne/gofakes3/backend/s3mem"
 
-	"github.com/skein-dev/skein/internal/dnsprovider/dnsprovidertest"
+	"github.com/skein-dev/skein/agent/network/dnsprovider/dnsprovidertest"
 )
 
 func main() {

@@ -14,7 +14,7 @@ import (
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/apps"
 	"github.com/skein-dev/skein/agent/object/manifest"
-	"github.com/skein-dev/skein/internal/testtier"
+	"github.com/skein-dev/skein/internal/dev/testtier"
 )
 
 // TestViewsPreserveStoredObjects adds a label to each object in each API version.

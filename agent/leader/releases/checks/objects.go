@@ -9,7 +9,7 @@ import (
 
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/release"
-	"github.com/skein-dev/skein/internal/proxylabel"
+	"github.com/skein-dev/skein/internal/project/proxylabel"
 )
 
 func serviceOf(obj object.Object) string { return obj.GetLabels()[release.LabelService] }

@@ -8,6 +8,7 @@ import (
 
 	batchv1 "k8s.io/api/batch/v1"
 
+	"github.com/skein-dev/skein/agent/internal/applyhint"
 	"github.com/skein-dev/skein/agent/leader/releases/history"
 	"github.com/skein-dev/skein/agent/leader/releases/observe"
 	"github.com/skein-dev/skein/agent/leader/releases/plan"
@@ -16,8 +17,7 @@ import (
 	"github.com/skein-dev/skein/agent/object/release"
 	"github.com/skein-dev/skein/agent/object/storage"
 	"github.com/skein-dev/skein/consensus/state"
-	"github.com/skein-dev/skein/internal/applyhint"
-	"github.com/skein-dev/skein/internal/autoupdate"
+	"github.com/skein-dev/skein/internal/project/autoupdate"
 )
 
 // An updatePlanner computes what the converter would produce for other digests.

@@ -7,8 +7,8 @@ import (
 	"slices"
 	"time"
 
+	"github.com/skein-dev/skein/agent/internal/applyhint"
 	"github.com/skein-dev/skein/agent/object/release"
-	"github.com/skein-dev/skein/internal/applyhint"
 )
 
 // A program that is still starting differs from the earlier version too. These are the times for which

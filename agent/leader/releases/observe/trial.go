@@ -17,8 +17,8 @@ import (
 	"github.com/skein-dev/skein/agent/object/kind"
 	"github.com/skein-dev/skein/agent/object/podspec"
 	"github.com/skein-dev/skein/agent/object/release"
-	"github.com/skein-dev/skein/internal/depgraph"
-	"github.com/skein-dev/skein/internal/hostpaths"
+	"github.com/skein-dev/skein/internal/project/depgraph"
+	"github.com/skein-dev/skein/internal/project/hostpaths"
 )
 
 // Trial returns the part of an observation of a History's trial that needs no memory of earlier ones.

@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/skein-dev/skein/agent/object/release"
-	"github.com/skein-dev/skein/internal/depgraph"
+	"github.com/skein-dev/skein/internal/project/depgraph"
 )
 
 // optionalTimeout is how long a service waits for a dependency that it can start without. In an undo,

@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"github.com/skein-dev/skein/agent/object/release"
-	"github.com/skein-dev/skein/internal/depgraph"
+	"github.com/skein-dev/skein/internal/project/depgraph"
 )
 
 func TestServicesWaitForTheirConditions(t *testing.T) {

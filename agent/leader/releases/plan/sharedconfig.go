@@ -5,7 +5,7 @@ import (
 
 	"github.com/skein-dev/skein/agent/object/manifest"
 	"github.com/skein-dev/skein/agent/object/release"
-	"github.com/skein-dev/skein/internal/depgraph"
+	"github.com/skein-dev/skein/internal/project/depgraph"
 )
 
 // alignSharers makes the services that share a changing Secret or ConfigMap begin together. The change

@@ -6,7 +6,7 @@ import (
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/core"
 	"github.com/skein-dev/skein/agent/object/release"
-	"github.com/skein-dev/skein/internal/depgraph"
+	"github.com/skein-dev/skein/internal/project/depgraph"
 )
 
 // A StopOrder is the order in which the services of a project stop. It follows depends_on. Files often

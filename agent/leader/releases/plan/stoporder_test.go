@@ -7,7 +7,7 @@ import (
 	"testing"
 
 	"github.com/skein-dev/skein/agent/object/release"
-	"github.com/skein-dev/skein/internal/depgraph"
+	"github.com/skein-dev/skein/internal/project/depgraph"
 )
 
 func TestStopOrder(t *testing.T) {

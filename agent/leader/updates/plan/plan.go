@@ -9,8 +9,8 @@ import (
 	"unicode"
 
 	"github.com/skein-dev/skein/agent/object/release"
-	"github.com/skein-dev/skein/internal/autoupdate"
-	"github.com/skein-dev/skein/internal/timewindow"
+	"github.com/skein-dev/skein/internal/project/autoupdate"
+	"github.com/skein-dev/skein/internal/project/timewindow"
 )
 
 // Input is the observed state of a project and its cluster.

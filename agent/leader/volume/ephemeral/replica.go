@@ -9,7 +9,7 @@ import (
 
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/storage"
-	"github.com/skein-dev/skein/internal/mountopts"
+	"github.com/skein-dev/skein/internal/project/mountopts"
 )
 
 // composePrefix starts the annotations that a per-replica claim inherits from that of replica 0. It

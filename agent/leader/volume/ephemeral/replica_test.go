@@ -9,7 +9,7 @@ import (
 
 	"github.com/skein-dev/skein/agent/leader/leadertest"
 	"github.com/skein-dev/skein/agent/object/storage"
-	"github.com/skein-dev/skein/internal/mountopts"
+	"github.com/skein-dev/skein/internal/project/mountopts"
 )
 
 func TestEachReplicaKeepsItsOwnClaim(t *testing.T) {

@@ -17,9 +17,9 @@ import (
 	"github.com/skein-dev/skein/agent/object/release"
 	"github.com/skein-dev/skein/agent/object/storage"
 	"github.com/skein-dev/skein/consensus/state"
-	"github.com/skein-dev/skein/internal/mountopts"
-	"github.com/skein-dev/skein/internal/volumename"
-	"github.com/skein-dev/skein/internal/volumename/namemsg"
+	"github.com/skein-dev/skein/internal/project/mountopts"
+	"github.com/skein-dev/skein/internal/storage/volumename"
+	"github.com/skein-dev/skein/internal/storage/volumename/namemsg"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 

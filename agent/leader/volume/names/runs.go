@@ -7,7 +7,7 @@ import (
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/release"
 	"github.com/skein-dev/skein/consensus/state"
-	"github.com/skein-dev/skein/internal/volumename"
+	"github.com/skein-dev/skein/internal/storage/volumename"
 )
 
 // Started records that a node starts services of a project. It returns all runs of the project, and the

@@ -11,9 +11,9 @@ import (
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/storage"
 	"github.com/skein-dev/skein/consensus/state"
-	"github.com/skein-dev/skein/internal/mirrorstate"
-	"github.com/skein-dev/skein/internal/volumename"
-	"github.com/skein-dev/skein/internal/volumename/namemsg"
+	"github.com/skein-dev/skein/internal/storage/mirrorstate"
+	"github.com/skein-dev/skein/internal/storage/volumename"
+	"github.com/skein-dev/skein/internal/storage/volumename/namemsg"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 

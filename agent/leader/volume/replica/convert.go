@@ -13,9 +13,9 @@ import (
 	"github.com/skein-dev/skein/agent/object/core"
 	"github.com/skein-dev/skein/agent/object/storage"
 	"github.com/skein-dev/skein/consensus/state"
-	"github.com/skein-dev/skein/internal/bytesize"
-	"github.com/skein-dev/skein/internal/damage"
-	"github.com/skein-dev/skein/internal/mirrorstate"
+	"github.com/skein-dev/skein/internal/storage/damage"
+	"github.com/skein-dev/skein/internal/storage/mirrorstate"
+	"github.com/skein-dev/skein/internal/text/bytesize"
 )
 
 // A conversion is a move into the other kind of volume on the same node. Both kinds exist while it

@@ -8,7 +8,7 @@ import (
 
 	"github.com/skein-dev/skein/agent/leader/controller"
 	"github.com/skein-dev/skein/agent/object/storage"
-	"github.com/skein-dev/skein/internal/bytesize"
+	"github.com/skein-dev/skein/internal/text/bytesize"
 )
 
 // recentRepair is the age up to which a repair in a node's first report is announced. The previous

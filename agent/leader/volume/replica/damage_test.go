@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/skein-dev/skein/agent/object/storage"
-	"github.com/skein-dev/skein/internal/damage"
+	"github.com/skein-dev/skein/internal/storage/damage"
 )
 
 func TestDamageIsAnnouncedOnce(t *testing.T) {

@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"github.com/skein-dev/skein/agent/object/storage"
-	"github.com/skein-dev/skein/internal/headroom"
+	"github.com/skein-dev/skein/internal/storage/headroom"
 )
 
 // A thin copy is full when its disk has no room for a write. A full mirror is replaced, and a full

@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/skein-dev/skein/agent/object/storage"
-	"github.com/skein-dev/skein/internal/mirrorstate"
+	"github.com/skein-dev/skein/internal/storage/mirrorstate"
 )
 
 // reportTimeout is how long a new leader waits for all nodes' reports before it trusts the highest

@@ -11,7 +11,7 @@ import (
 
 	"github.com/skein-dev/skein/agent/leader/leadertest"
 	"github.com/skein-dev/skein/agent/object/storage"
-	"github.com/skein-dev/skein/internal/mirrorstate"
+	"github.com/skein-dev/skein/internal/storage/mirrorstate"
 )
 
 // A spreadProject has the claim data on one node and the claim uploads on another. Each node has the

@@ -4,9 +4,9 @@ import (
 	"slices"
 
 	"github.com/skein-dev/skein/agent/object/cluster"
-	"github.com/skein-dev/skein/internal/bytesize"
-	"github.com/skein-dev/skein/internal/headroom"
-	"github.com/skein-dev/skein/internal/mirrorstate"
+	"github.com/skein-dev/skein/internal/storage/headroom"
+	"github.com/skein-dev/skein/internal/storage/mirrorstate"
+	"github.com/skein-dev/skein/internal/text/bytesize"
 )
 
 // A revertPart is one volume of a revert that has not started.

@@ -7,7 +7,7 @@ import (
 
 	"github.com/skein-dev/skein/agent/object/release"
 	"github.com/skein-dev/skein/agent/object/storage"
-	"github.com/skein-dev/skein/internal/mirrorstate"
+	"github.com/skein-dev/skein/internal/storage/mirrorstate"
 )
 
 // A primary exchanges snapshots with its mirrors in sync without any request. The leader only keeps

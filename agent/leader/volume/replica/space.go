@@ -8,7 +8,7 @@ import (
 
 	"github.com/skein-dev/skein/agent/object/storage"
 	"github.com/skein-dev/skein/agent/scheduling/ledger"
-	"github.com/skein-dev/skein/internal/bytesize"
+	"github.com/skein-dev/skein/internal/text/bytesize"
 )
 
 // A pass reads each node's balance from the ledger when it begins, and deducts what it places. The

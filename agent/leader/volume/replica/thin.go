@@ -4,7 +4,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/skein-dev/skein/agent/object/storage"
-	"github.com/skein-dev/skein/internal/mirrorstate"
+	"github.com/skein-dev/skein/internal/storage/mirrorstate"
 )
 
 // The device of a thin volume may be as large as the disk, so its size says nothing about the space

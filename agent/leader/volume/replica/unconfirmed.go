@@ -6,7 +6,7 @@ import (
 	"strings"
 
 	"github.com/skein-dev/skein/agent/object/storage"
-	"github.com/skein-dev/skein/internal/mirrorstate"
+	"github.com/skein-dev/skein/internal/storage/mirrorstate"
 )
 
 // After a recovery, a mirrored volume waits until confirmMirror has the reports of all copies that

@@ -11,7 +11,7 @@ import (
 
 	"github.com/skein-dev/skein/agent/leader/controller"
 	"github.com/skein-dev/skein/agent/object/storage"
-	"github.com/skein-dev/skein/internal/bytesize"
+	"github.com/skein-dev/skein/internal/text/bytesize"
 )
 
 // thresholds are the usage percentages that trigger a warning, in ascending order. A warning clears

@@ -8,7 +8,7 @@ import (
 
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/storage"
-	"github.com/skein-dev/skein/internal/bytesize"
+	"github.com/skein-dev/skein/internal/text/bytesize"
 )
 
 // minEvictDivisor sets the minimum size of retained data that is deleted early: the disk's size

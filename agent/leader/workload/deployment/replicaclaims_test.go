@@ -9,7 +9,7 @@ import (
 
 	"github.com/skein-dev/skein/agent/leader/leadertest"
 	"github.com/skein-dev/skein/agent/object"
-	"github.com/skein-dev/skein/internal/mountopts"
+	"github.com/skein-dev/skein/internal/project/mountopts"
 	logv1 "github.com/skein-dev/skein/proto/log/v1"
 )
 

@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/skein-dev/skein/agent/network/routernet"
-	"github.com/skein-dev/skein/internal/atomicfile"
+	"github.com/skein-dev/skein/internal/storage/atomicfile"
 	"github.com/skein-dev/skein/runtime/network"
 )
 

@@ -17,7 +17,7 @@ import (
 	"github.com/skein-dev/skein/agent/network/routernet"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/consensus/state"
-	"github.com/skein-dev/skein/internal/notify"
+	"github.com/skein-dev/skein/internal/signals/notify"
 	"github.com/skein-dev/skein/runtime/network"
 )
 

@@ -7,7 +7,7 @@ import (
 	"slices"
 	"sync"
 
-	"github.com/skein-dev/skein/internal/routestats"
+	"github.com/skein-dev/skein/internal/network/routestats"
 	"github.com/skein-dev/skein/runtime/router"
 	"github.com/skein-dev/skein/runtime/router/process"
 )

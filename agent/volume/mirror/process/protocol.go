@@ -13,7 +13,7 @@ import (
 	"time"
 
 	"github.com/skein-dev/skein/agent/auth/identity"
-	"github.com/skein-dev/skein/internal/mirrorstate"
+	"github.com/skein-dev/skein/internal/storage/mirrorstate"
 	"github.com/skein-dev/skein/runtime/volume/mirror"
 	"github.com/skein-dev/skein/runtime/volume/mirror/changes"
 )

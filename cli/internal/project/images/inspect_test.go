@@ -4,7 +4,7 @@ import (
 	"reflect"
 	"testing"
 
-	"github.com/skein-dev/skein/internal/autoupdate"
+	"github.com/skein-dev/skein/internal/project/autoupdate"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 

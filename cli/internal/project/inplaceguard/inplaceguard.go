@@ -18,10 +18,10 @@ import (
 	"github.com/skein-dev/skein/cli/internal/dockerjournal"
 	"github.com/skein-dev/skein/cli/internal/project/placement"
 	"github.com/skein-dev/skein/cli/internal/textutil"
-	"github.com/skein-dev/skein/internal/dockerengine"
-	"github.com/skein-dev/skein/internal/dockerproject"
-	"github.com/skein-dev/skein/internal/inplace"
-	"github.com/skein-dev/skein/internal/interrupt"
+	"github.com/skein-dev/skein/internal/docker/dockerengine"
+	"github.com/skein-dev/skein/internal/docker/dockerproject"
+	"github.com/skein-dev/skein/internal/project/inplace"
+	"github.com/skein-dev/skein/internal/signals/interrupt"
 )
 
 // timeout limits the work before and after an apply, so that an engine that hangs cannot block it.

@@ -12,7 +12,7 @@ import (
 	"github.com/skein-dev/skein/cli/internal/cmdutil"
 	"github.com/skein-dev/skein/cli/internal/project/jobs"
 	"github.com/skein-dev/skein/cli/internal/project/live"
-	"github.com/skein-dev/skein/internal/depgraph"
+	"github.com/skein-dev/skein/internal/project/depgraph"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 

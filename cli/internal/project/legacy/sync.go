@@ -22,7 +22,7 @@ import (
 	"github.com/skein-dev/skein/cli/internal/project/live"
 	"github.com/skein-dev/skein/cli/internal/project/volumes"
 	"github.com/skein-dev/skein/cli/internal/textutil"
-	"github.com/skein-dev/skein/internal/fileindex"
+	"github.com/skein-dev/skein/internal/project/fileindex"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 

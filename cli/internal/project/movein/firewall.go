@@ -8,7 +8,7 @@ import (
 
 	"github.com/skein-dev/skein/cli/internal/project/live"
 	"github.com/skein-dev/skein/cli/internal/project/movein/plan"
-	"github.com/skein-dev/skein/internal/packetfilter"
+	"github.com/skein-dev/skein/internal/network/packetfilter"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 

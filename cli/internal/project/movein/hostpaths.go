@@ -12,7 +12,7 @@ import (
 
 	"github.com/skein-dev/skein/cli/internal/project/live"
 	"github.com/skein-dev/skein/cli/internal/project/movein/plan"
-	"github.com/skein-dev/skein/internal/inplace"
+	"github.com/skein-dev/skein/internal/project/inplace"
 )
 
 // readHostPaths adds the state of the candidates' paths to in, and the paths that containers can write to.

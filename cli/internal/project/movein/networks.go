@@ -10,8 +10,8 @@ import (
 	"strings"
 
 	"github.com/skein-dev/skein/cli/internal/client"
-	"github.com/skein-dev/skein/internal/composenet"
-	"github.com/skein-dev/skein/internal/dockerengine"
+	"github.com/skein-dev/skein/internal/docker/dockerengine"
+	"github.com/skein-dev/skein/internal/project/composenet"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 

@@ -13,8 +13,8 @@ import (
 	"github.com/skein-dev/skein/cli/internal/clierr"
 	"github.com/skein-dev/skein/cli/internal/project/movein/plan"
 	"github.com/skein-dev/skein/cli/internal/project/options"
-	"github.com/skein-dev/skein/internal/dockerengine"
-	"github.com/skein-dev/skein/internal/dockerproject"
+	"github.com/skein-dev/skein/internal/docker/dockerengine"
+	"github.com/skein-dev/skein/internal/docker/dockerproject"
 )
 
 func writeFile(t *testing.T, path, text string) {

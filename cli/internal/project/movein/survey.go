@@ -19,7 +19,7 @@ import (
 	"github.com/skein-dev/skein/cli/internal/project/movein/traefik"
 	"github.com/skein-dev/skein/cli/internal/project/proxies"
 	"github.com/skein-dev/skein/cli/internal/textutil"
-	"github.com/skein-dev/skein/internal/dockerengine"
+	"github.com/skein-dev/skein/internal/docker/dockerengine"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 

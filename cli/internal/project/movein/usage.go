@@ -9,7 +9,7 @@ import (
 
 	"github.com/skein-dev/skein/cli/internal/project/movein/plan"
 	"github.com/skein-dev/skein/cli/internal/volumeswap"
-	"github.com/skein-dev/skein/internal/dockerengine"
+	"github.com/skein-dev/skein/internal/docker/dockerengine"
 )
 
 // measure returns the usage of a volume that Docker stores itself. Its files may change meanwhile.

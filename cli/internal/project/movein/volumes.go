@@ -26,8 +26,8 @@ import (
 	"github.com/skein-dev/skein/cli/internal/upload"
 	"github.com/skein-dev/skein/cli/internal/volumearchive"
 	"github.com/skein-dev/skein/cli/internal/volumesource"
-	"github.com/skein-dev/skein/internal/bytesize"
-	"github.com/skein-dev/skein/internal/mountopts"
+	"github.com/skein-dev/skein/internal/project/mountopts"
+	"github.com/skein-dev/skein/internal/text/bytesize"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 

@@ -11,7 +11,7 @@ import (
 	"strings"
 
 	"github.com/skein-dev/skein/cli/compose"
-	"github.com/skein-dev/skein/internal/atomicfile"
+	"github.com/skein-dev/skein/internal/storage/atomicfile"
 )
 
 // loginVariables describe a user's session, and do not belong in a file.

@@ -23,7 +23,7 @@ import (
 	"github.com/skein-dev/skein/cli/internal/project/options"
 	"github.com/skein-dev/skein/cli/internal/project/variables"
 	"github.com/skein-dev/skein/cli/internal/resource"
-	"github.com/skein-dev/skein/internal/dockerengine"
+	"github.com/skein-dev/skein/internal/docker/dockerengine"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 

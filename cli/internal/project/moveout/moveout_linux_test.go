@@ -10,7 +10,7 @@ import (
 	"connectrpc.com/connect/v2/connectinprocess"
 
 	"github.com/skein-dev/skein/cli/internal/clitest"
-	"github.com/skein-dev/skein/internal/dockerproject"
+	"github.com/skein-dev/skein/internal/docker/dockerproject"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 	"github.com/skein-dev/skein/proto/skein/v1/skeinv1connect"
 )

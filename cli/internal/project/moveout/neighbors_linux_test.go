@@ -10,9 +10,9 @@ import (
 
 	"github.com/skein-dev/skein/cli/internal/handover"
 	"github.com/skein-dev/skein/cli/internal/project/live"
-	"github.com/skein-dev/skein/internal/dockerengine"
-	"github.com/skein-dev/skein/internal/dockerengine/enginetest"
-	"github.com/skein-dev/skein/internal/dockerproject"
+	"github.com/skein-dev/skein/internal/docker/dockerengine"
+	"github.com/skein-dev/skein/internal/docker/dockerengine/enginetest"
+	"github.com/skein-dev/skein/internal/docker/dockerproject"
 )
 
 // addPod adds a Pod without Compose's labels that mounts a host path.

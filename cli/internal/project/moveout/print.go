@@ -11,9 +11,9 @@ import (
 	"github.com/skein-dev/skein/cli/internal/clierr"
 	"github.com/skein-dev/skein/cli/internal/handover"
 	"github.com/skein-dev/skein/cli/internal/textutil"
-	"github.com/skein-dev/skein/internal/bytesize"
-	"github.com/skein-dev/skein/internal/dockerproject"
-	"github.com/skein-dev/skein/internal/imagename"
+	"github.com/skein-dev/skein/internal/docker/dockerproject"
+	"github.com/skein-dev/skein/internal/project/imagename"
+	"github.com/skein-dev/skein/internal/text/bytesize"
 )
 
 func printLine(w io.Writer, format string, args ...any) {

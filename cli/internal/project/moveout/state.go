@@ -12,9 +12,9 @@ import (
 	"github.com/skein-dev/skein/cli/internal/project/live"
 	"github.com/skein-dev/skein/cli/internal/project/placement"
 	"github.com/skein-dev/skein/cli/internal/resource"
-	"github.com/skein-dev/skein/internal/dockerproject"
-	"github.com/skein-dev/skein/internal/inplace"
-	"github.com/skein-dev/skein/internal/mountopts"
+	"github.com/skein-dev/skein/internal/docker/dockerproject"
+	"github.com/skein-dev/skein/internal/project/inplace"
+	"github.com/skein-dev/skein/internal/project/mountopts"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 

@@ -5,7 +5,7 @@ import (
 	"slices"
 	"testing"
 
-	"github.com/skein-dev/skein/internal/dockerproject"
+	"github.com/skein-dev/skein/internal/docker/dockerproject"
 )
 
 func TestChangeSinceThePlan(t *testing.T) {

@@ -8,7 +8,7 @@ import (
 
 	"github.com/skein-dev/skein/cli/compose"
 	"github.com/skein-dev/skein/cli/internal/handover"
-	"github.com/skein-dev/skein/internal/dockerengine"
+	"github.com/skein-dev/skein/internal/docker/dockerengine"
 )
 
 // In skein, each project has its own image for a tag. Docker has one for all. A container keeps its image until

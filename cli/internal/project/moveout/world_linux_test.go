@@ -23,9 +23,9 @@ import (
 	"github.com/skein-dev/skein/cli/internal/handover"
 	"github.com/skein-dev/skein/cli/internal/project/live"
 	"github.com/skein-dev/skein/cli/internal/project/options"
-	"github.com/skein-dev/skein/internal/dockerengine"
-	"github.com/skein-dev/skein/internal/dockerengine/enginetest"
-	"github.com/skein-dev/skein/internal/dockerproject"
+	"github.com/skein-dev/skein/internal/docker/dockerengine"
+	"github.com/skein-dev/skein/internal/docker/dockerengine/enginetest"
+	"github.com/skein-dev/skein/internal/docker/dockerproject"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 	"github.com/skein-dev/skein/proto/skein/v1/skeinv1connect"
 )

@@ -11,7 +11,7 @@ import (
 	"github.com/skein-dev/skein/cli/internal/project/live"
 	"github.com/skein-dev/skein/cli/internal/project/options"
 	"github.com/skein-dev/skein/cli/internal/textutil"
-	"github.com/skein-dev/skein/internal/inplace"
+	"github.com/skein-dev/skein/internal/project/inplace"
 )
 
 // CheckOrphans warns about the services that are still running but are no longer in the file. It

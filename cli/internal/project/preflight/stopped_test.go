@@ -5,7 +5,7 @@ import (
 
 	"github.com/skein-dev/skein/cli/compose"
 	"github.com/skein-dev/skein/cli/internal/project/live"
-	"github.com/skein-dev/skein/internal/inplace"
+	"github.com/skein-dev/skein/internal/project/inplace"
 )
 
 func TestApplyDoesNotStartAServiceThatNeedsDocker(t *testing.T) {

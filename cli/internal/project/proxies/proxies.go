@@ -15,8 +15,8 @@ import (
 	"github.com/skein-dev/skein/cli/internal/client"
 	"github.com/skein-dev/skein/cli/internal/dockerjournal"
 	"github.com/skein-dev/skein/cli/internal/output"
-	"github.com/skein-dev/skein/internal/discovery"
-	"github.com/skein-dev/skein/internal/dockerproject"
+	"github.com/skein-dev/skein/internal/docker/dockerproject"
+	"github.com/skein-dev/skein/internal/project/discovery"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 

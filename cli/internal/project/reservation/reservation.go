@@ -16,7 +16,7 @@ import (
 	"github.com/skein-dev/skein/cli/internal/cmdutil"
 	"github.com/skein-dev/skein/cli/internal/textutil"
 	"github.com/skein-dev/skein/cli/internal/wait"
-	"github.com/skein-dev/skein/internal/interrupt"
+	"github.com/skein-dev/skein/internal/signals/interrupt"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 

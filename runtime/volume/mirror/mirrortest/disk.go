@@ -11,7 +11,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/skein-dev/skein/internal/headroom"
+	"github.com/skein-dev/skein/internal/storage/headroom"
 	"github.com/skein-dev/skein/runtime/volume/mirror"
 	"github.com/skein-dev/skein/runtime/volume/mirror/undo"
 )

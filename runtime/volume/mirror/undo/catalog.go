@@ -8,7 +8,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/skein-dev/skein/internal/dupfile"
+	"github.com/skein-dev/skein/internal/storage/dupfile"
 )
 
 // CatalogFile lists the snapshots. It exists once the image has had one.

@@ -7,7 +7,7 @@ import (
 	"strings"
 
 	"github.com/skein-dev/skein/cli/compose"
-	"github.com/skein-dev/skein/internal/dockerengine"
+	"github.com/skein-dev/skein/internal/docker/dockerengine"
 )
 
 // A listener is an address of the host that leads to a port of a container. It lacks the host's port, which

@@ -12,7 +12,7 @@ import (
 	"github.com/moby/moby/api/types/mount"
 
 	"github.com/skein-dev/skein/cli/compose"
-	"github.com/skein-dev/skein/internal/dockerengine"
+	"github.com/skein-dev/skein/internal/docker/dockerengine"
 )
 
 // A comparison lists the differences between a service in the files and one of its containers. It never

@@ -9,9 +9,9 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/skein-dev/skein/internal/composenet"
-	"github.com/skein-dev/skein/internal/dockerengine"
-	"github.com/skein-dev/skein/internal/packetfilter"
+	"github.com/skein-dev/skein/internal/docker/dockerengine"
+	"github.com/skein-dev/skein/internal/network/packetfilter"
+	"github.com/skein-dev/skein/internal/project/composenet"
 )
 
 // A Firewall holds the rules of the host, which include those of Docker and of skein.

@@ -7,7 +7,7 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/skein-dev/skein/internal/packetfilter"
+	"github.com/skein-dev/skein/internal/network/packetfilter"
 )
 
 // A lostAccess is a range of ports at an address of the host that a container reaches, and a Pod does not. The

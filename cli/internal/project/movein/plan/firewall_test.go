@@ -9,9 +9,9 @@ import (
 	"github.com/google/go-cmp/cmp"
 	"github.com/moby/moby/api/types/network"
 
-	"github.com/skein-dev/skein/internal/composenet"
-	"github.com/skein-dev/skein/internal/dockerengine"
-	"github.com/skein-dev/skein/internal/packetfilter"
+	"github.com/skein-dev/skein/internal/docker/dockerengine"
+	"github.com/skein-dev/skein/internal/network/packetfilter"
+	"github.com/skein-dev/skein/internal/project/composenet"
 )
 
 const (

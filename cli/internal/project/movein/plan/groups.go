@@ -7,8 +7,8 @@ import (
 	"strings"
 
 	"github.com/skein-dev/skein/cli/compose"
-	"github.com/skein-dev/skein/internal/dockerengine"
-	"github.com/skein-dev/skein/internal/proxylabel"
+	"github.com/skein-dev/skein/internal/docker/dockerengine"
+	"github.com/skein-dev/skein/internal/project/proxylabel"
 )
 
 // group partitions the projects. The groups of interrupted moves come first, because they may be down.

@@ -3,7 +3,7 @@ package plan
 import (
 	"github.com/moby/moby/api/types/mount"
 
-	"github.com/skein-dev/skein/internal/inplace"
+	"github.com/skein-dev/skein/internal/project/inplace"
 )
 
 // A HostPath is the state of a path on the host.

@@ -4,7 +4,7 @@ import (
 	"slices"
 
 	"github.com/skein-dev/skein/cli/internal/project/movein/traefik"
-	"github.com/skein-dev/skein/internal/dockerengine"
+	"github.com/skein-dev/skein/internal/docker/dockerengine"
 )
 
 // planHosts finds the sites that a Traefik of the project serves for its group by the default rule.

@@ -9,7 +9,7 @@ import (
 
 	"github.com/skein-dev/skein/cli/internal/project/proxies"
 	"github.com/skein-dev/skein/cli/internal/textutil"
-	"github.com/skein-dev/skein/internal/dockerproject"
+	"github.com/skein-dev/skein/internal/docker/dockerproject"
 )
 
 const switchText = `skein takes the images that Docker runs, so nothing is upgraded. It then stops the containers, copies the volumes,

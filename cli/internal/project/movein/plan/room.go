@@ -3,8 +3,8 @@ package plan
 import (
 	"maps"
 
-	"github.com/skein-dev/skein/internal/bytesize"
-	"github.com/skein-dev/skein/internal/headroom"
+	"github.com/skein-dev/skein/internal/storage/headroom"
+	"github.com/skein-dev/skein/internal/text/bytesize"
 )
 
 const freeSpaceHint = `free some space; "docker system df" shows what Docker could delete`

@@ -9,8 +9,8 @@ import (
 	"github.com/moby/moby/api/types/container"
 
 	"github.com/skein-dev/skein/cli/compose"
-	"github.com/skein-dev/skein/internal/dockerengine"
-	"github.com/skein-dev/skein/internal/dockerproject"
+	"github.com/skein-dev/skein/internal/docker/dockerengine"
+	"github.com/skein-dev/skein/internal/docker/dockerproject"
 )
 
 // A Source is a Compose project in Docker, and the way in which Compose has started it.
