@@ -150,7 +150,7 @@ var bugs = []bug{
 	{name: "Pods with automatic failover get no lease", test: "TestVolumesFailOverAutomatically", edits: []edit{{
 		"agent/leader/volume/binding/binding.go", "bound.Leased = automatic && ", "bound.Leased = !BUG && automatic && ",
 	}, {
-		"agent/leader/volume/replica/leases.go", "	if p.term.Format() < core.FormatLateLease ", "	if BUG || p.term.Format() < core.FormatLateLease ",
+		"agent/leader/volume/replica/leases.go", "	if core.HasLeasedVolume(", "	if BUG || core.HasLeasedVolume(",
 	}}},
 	{name: "the volumes of a Pod are replicated without a common freeze", seed: 2, edits: []edit{{
 		"agent/volume/copy/copy.go", "replication.Group{Freeze: freezer,", "replication.Group{Freeze: plantedIf(BUG, nil, freezer),",

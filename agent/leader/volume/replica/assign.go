@@ -169,15 +169,14 @@ func (p *pass) assignMirrors() (assignmentTable[storage.NodeMirror], error) {
 			return nil, err
 		}
 		mirror := v.state.Mirror
-		snapshotsAllowed := p.term.Format() >= storage.FormatSnapshots
 		entry := storage.NodeMirror{
 			Record:          mirror.Record,
 			Conversion:      v.conversion(),
 			Images:          images,
 			Unreserved:      mirror.Unreserved,
 			ForcedEpoch:     mirror.ForcedEpoch,
-			KeepOverwritten: snapshotsAllowed,
-			SafeResync:      snapshotsAllowed && !mirror.UnsafeResync,
+			KeepOverwritten: true,
+			SafeResync:      !mirror.UnsafeResync,
 			Room:            p.roomPolicy(v),
 			Cut:             v.nodeCut(),
 			Revert:          v.nodeRevert(),

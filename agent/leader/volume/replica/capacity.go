@@ -61,11 +61,10 @@ func (p *pass) capacityOf(v *volume) (resource.Quantity, []corev1.PersistentVolu
 	// Without a report, as during a failover or after an election, the last findings remain.
 	if growth.FileSystemSize == 0 {
 		obstacle := storage.ResizeObstacle(v.claim)
-		mayNeverReport := p.term.Format() < storage.FormatMirrorGrowth
 		switch {
 		case obstacle != nil:
 			return capacity, append(conditions, *obstacle)
-		case mayNeverReport, capacity.Cmp(target) >= 0:
+		case capacity.Cmp(target) >= 0:
 			return target, nil
 		}
 		return capacity, conditions

@@ -16,7 +16,6 @@ import (
 	"github.com/skein-dev/skein/agent/leader/disruption"
 	"github.com/skein-dev/skein/agent/leader/reconcile"
 	"github.com/skein-dev/skein/agent/object/release"
-	"github.com/skein-dev/skein/agent/object/storage"
 	"github.com/skein-dev/skein/consensus/state"
 )
 
@@ -154,9 +153,6 @@ func (c *Controller) onUpdate() {
 }
 
 func (c *Controller) reconcile(ctx context.Context, key state.Key) error {
-	if c.term.Format() < storage.FormatVolumeCopies {
-		return nil // an older build may become the leader and misread the state
-	}
 	return c.term.Step(ctx, key, func(ctx context.Context, _ state.Key) (time.Duration, error) {
 		return c.sync(ctx)
 	})

@@ -26,10 +26,6 @@ import (
 // Convert starts converting a claim's volume, or cancels a conversion in the other direction. It
 // does nothing if the volume already is, or is becoming, of that kind.
 func (c *Controller) Convert(ctx context.Context, claim state.Key, to storage.Conversion) error {
-	if c.term.Format() < storage.FormatMirrored {
-		return refuse(`upgrade every node first; "skein get nodes -o wide" shows their versions`,
-			"a node runs an older version that does not support mirrored volumes")
-	}
 	return c.handleRequest(ctx, claim, func(p *pass, v *volume, g *group) error {
 		if t := p.trialOf(g.volumes...); t != nil { // even a stuck trial needs its snapshots
 			return refuse(t.Hint(), "%s", t.Reason())
@@ -58,7 +54,7 @@ func (p *pass) requestConversion(v *volume, g *group, to storage.Conversion) err
 		return refuse(damage.Hint(v.claim.Namespace, v.claim.Name), "%s", problem)
 	}
 	if !v.ownership.Mirrored {
-		v.setThin(p.newMirror(v))
+		v.setThin(true, p.newDeviceSize(v))
 		if err := p.checkRoomForMirrors(v); err != nil {
 			return err
 		}
@@ -308,10 +304,8 @@ func (p *pass) createMirror(v *volume) (problem string) {
 	record.Generation = max(record.Generation, former.Generation)
 	record.Revision = former.Revision + 1
 	record.Epoch = former.Epoch + 1
-	v.state.Mirror = p.newMirrorState(record)
-	if p.term.Format() >= storage.FormatAdopted {
-		v.state.Mirror.Inherited = record.Generation - p.ctrl.generation()
-	}
+	v.state.Mirror = newMirrorState(record)
+	v.state.Mirror.Inherited = record.Generation - p.ctrl.generation()
 
 	for _, member := range record.Members {
 		if n := p.nodes[member.Node]; n != nil {

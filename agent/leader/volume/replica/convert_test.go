@@ -8,7 +8,6 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
-	"github.com/skein-dev/skein/agent/leader"
 	"github.com/skein-dev/skein/agent/leader/leadertest"
 	"github.com/skein-dev/skein/agent/leader/volume/replica"
 	"github.com/skein-dev/skein/agent/object/core"
@@ -218,11 +217,6 @@ func TestConversionIsRefused(t *testing.T) {
 					m.EditNode(node, shrinkDisk)
 				}
 			}
-		},
-		"older version": func(m *mirrorNodes, _ string) {
-			m.StopLeader()
-			m.Configure(func(cfg *leader.Config) { cfg.Format = func() uint32 { return storage.FormatMirrored - 1 } })
-			m.StartLeader()
 		},
 	} {
 		t.Run(want, func(t *testing.T) {

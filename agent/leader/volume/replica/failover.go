@@ -76,7 +76,7 @@ func (p *pass) advanceFailover(v *volume, owner *cache.Node) {
 	}
 
 	plan := p.planFailover(g)
-	if p.needsForce(plan) {
+	if plan.mixed {
 		p.reportBlockedFailover(v, g, mixedProblem)
 		return
 	}

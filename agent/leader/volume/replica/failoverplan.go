@@ -18,7 +18,7 @@ type failoverPlan struct {
 	needsNode bool
 
 	at    time.Time // of the oldest of those replicas
-	mixed bool      // the replicas are from different times
+	mixed bool      // the replicas are from different times, so the plan needs Force
 
 	// onward is set if the Pods cannot run on the node to, or its disk is full. It is the node that
 	// the volumes move to after the failover.
@@ -41,13 +41,6 @@ func (plan failoverPlan) betterThan(other failoverPlan) bool {
 		compareBool(!plan.noRoom, !other.noRoom),
 		plan.at.Compare(other.at),
 	) > 0
-}
-
-// needsForce reports whether a plan would combine data from different times and therefore requires
-// Force. As long as any node runs a build that replicates each volume separately, different times
-// are normal and only cause a warning.
-func (p *pass) needsForce(plan failoverPlan) bool {
-	return plan.mixed && p.term.Format() >= storage.FormatVolumeState
 }
 
 // failingOver returns the volumes of g that fail over with v. Volumes in use fail over together or

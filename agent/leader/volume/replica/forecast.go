@@ -109,7 +109,7 @@ func (p *pass) fate(v *volume) Fate {
 		BackupAt: v.newestBackup(),
 	}
 	switch {
-	case p.needsForce(plan):
+	case plan.mixed:
 		fate.Problem = mixedProblem
 	case p.wouldWaitForRoom(g, plan):
 		fate.Problem = "the disk of node " + plan.to + " is full, so its writes would wait"

@@ -10,7 +10,6 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
-	"github.com/skein-dev/skein/agent/leader"
 	"github.com/skein-dev/skein/agent/leader/leadertest"
 	"github.com/skein-dev/skein/agent/leader/volume/replica"
 	"github.com/skein-dev/skein/agent/object"
@@ -83,41 +82,22 @@ func TestFailoverFromDifferentTimesNeedsForce(t *testing.T) {
 	})
 }
 
-// An older leader may have put the replicas of one Pod's claims on different nodes.
-func TestUpgradeMigratesAnnotationsAndAlignsReplicas(t *testing.T) {
+// The replicas of claims may be on different nodes when a Pod starts to use the claims together.
+func TestReplicasOfGroupAreAligned(t *testing.T) {
 	leadertest.Run(t, []string{"n1", "n2", "n3"}, func(w *leadertest.World) {
-		setFormat := func(format uint32) {
-			w.Configure(func(cfg *leader.Config) { cfg.Format = func() uint32 { return format } })
-			w.StartLeader()
-			w.Settle()
-		}
-		w.StopLeader()
-		setFormat(storage.FormatVolumeState - 1)
 		deployWithClaims(w, "data", "wal")
 		owner := w.VolumeNode("data")
 		first := replicasOf(w, "data")[0].Node
 		reportReplica(w, "data", replica.Report{Node: first, At: time.Now(), Bytes: 1000})
-		typed := len(w.Store.List(object.KindVolumeState, "", "")) + len(w.Store.List(object.KindVolumeAssignment, "", ""))
-		if typed > 0 || w.VolumeOf("data").Annotations[storage.AnnotationVolumeCopies] == "" {
-			t.Fatalf("format 11 has %d typed objects and annotations %v, want only annotations", typed, w.VolumeOf("data").Annotations)
-		}
+
 		w.StopLeader()
 		second := slices.DeleteFunc([]string{"n1", "n2", "n3"}, func(n string) bool { return n == owner || n == first })[0]
-		wal := w.VolumeOf("wal")
-		if err := (&storage.VolumeState{Replicas: []storage.VolumeReplica{{Node: second, At: time.Now(), Bytes: 10}}}).WriteAnnotations(wal); err != nil {
-			t.Fatal(err)
-		}
+		wal := w.VolumeStateOf("wal")
+		wal.Replicas = []storage.VolumeReplica{{Node: second, At: time.Now(), Bytes: 10}}
 		w.Put(wal)
+		w.StartLeader()
+		w.Settle()
 
-		setFormat(storage.FormatVolumeState)
-		if text := w.VolumeOf("data").Annotations[storage.AnnotationVolumeCopies]; text != "" || replicasOf(w, "data")[0].Bytes != 1000 {
-			t.Errorf("after the upgrade: got annotation %q and replicas %v, want the replicas migrated and no annotation", text, replicasOf(w, "data"))
-		}
-		for _, row := range w.Store.List(object.KindNode, "", "") {
-			if text := leadertest.Decode[corev1.Node](w, row).Annotations[storage.AnnotationNodeVolumes]; text != "" {
-				t.Errorf("node %s still has the annotation %s", row.Key.Name, text)
-			}
-		}
 		if got := replicasOf(w, "wal"); len(got) != 2 || w.VolumeStateOf("wal").FailoverProblem == "" {
 			t.Errorf("before the new replica is complete: wal has replicas %v, want two and a FailoverProblem", got)
 		}

@@ -48,7 +48,7 @@ type absence struct {
 }
 
 // absences returns the data that a node is missing, with all values false; see nodeReports.absent.
-// It returns nil for a build that reports no inventory.
+// It returns nil for a report without an inventory.
 func (c *Controller) absences(node string, places Places) map[absence]bool {
 	assignment, err := object.VolumeAssignmentOf(c.term.Store, node)
 	if err != nil || places.Inventory == nil {
@@ -90,7 +90,7 @@ func (v *volume) expectedOn(node string) (key absence, expected bool) {
 // checkInventory records data that is missing from two consecutive reports of a node. One report is
 // not enough: the node may have listed its disk just before the data arrived.
 func (p *pass) checkInventory(v *volume) error {
-	if p.term.Format() < storage.FormatVolumeState || v.ownership.Mirrored {
+	if v.ownership.Mirrored {
 		return nil
 	}
 

@@ -48,9 +48,6 @@ func (p *pass) recordLeased(v *volume, automatic bool) error {
 // requestLease asks the node of a Pod that is already scheduled to put the Pod under a lease. The
 // lease counts only once the node has confirmed it, because the request may never arrive.
 func (p *pass) requestLease(v *volume, row *state.Row, pod *corev1.Pod) error {
-	if p.term.Format() < core.FormatLateLease {
-		return nil
-	}
 	if core.HasLeasedVolume(pod.Annotations) || pod.DeletionTimestamp != nil {
 		return nil
 	}

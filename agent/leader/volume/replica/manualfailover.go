@@ -60,7 +60,7 @@ func (p *pass) manualFailover(v *volume, candidates *group, consent Consent) (su
 		return "", p.refuseImpossibleFailover(g, v, plan)
 	}
 
-	if p.needsForce(plan) && consent != Force {
+	if plan.mixed && consent != Force {
 		return "", refuseMixedFailover(g, v, plan)
 	}
 	replica := g.representativeReplica(v, plan.to)

@@ -101,7 +101,7 @@ func (p *pass) writeMirror(v *volume) {
 			p.requeueAfter(newRecordRetryInterval)
 			return
 		}
-		v.state.Mirror = p.newMirrorState(p.newRecord(v, replicaNodes(v.replicas)))
+		v.state.Mirror = newMirrorState(p.newRecord(v, replicaNodes(v.replicas)))
 	}
 	if !p.ctrl.confirmed(v) {
 		return

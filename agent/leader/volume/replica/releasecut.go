@@ -7,7 +7,6 @@ import (
 	"strings"
 	"time"
 
-	"github.com/skein-dev/skein/agent/object/release"
 	"github.com/skein-dev/skein/agent/object/storage"
 	"github.com/skein-dev/skein/agent/store"
 )
@@ -146,14 +145,13 @@ func (p *pass) startReleaseCut(volumes []*volume, req storage.ReleaseSnapshotReq
 		return err
 	}
 
-	// An agent of release 0.5.0 joins no barrier. Until all are upgraded, each node cuts on its own.
 	nodes := ownersOf(volumes)
 	snapshot := p.startCut(volumes, storage.Snapshot{
 		Name:    unusedName(volumes, req.Name),
 		Reason:  storage.SnapshotBeforeRelease,
 		Request: req.Request,
 		Expires: p.stamp().Add(storage.KeepReleaseSnapshots),
-		Joint:   len(nodes) > 1 && p.term.Format() >= release.RunFormat,
+		Joint:   len(nodes) > 1,
 	})
 	if snapshot.Joint {
 		p.ctrl.jointCuts.start(snapshot.ID, nodes)
@@ -216,14 +214,6 @@ func (p *pass) checkCanSave(v *volume) error {
 	}
 	if err := v.checkSlot(); err != nil {
 		return err
-	}
-
-	// An old mirror process stays until it is replaced, so the release does not wait for it.
-	for _, member := range v.state.Mirror.Members {
-		report, _ := p.reports.member(v, member)
-		if report.OldProcess == storage.VersionWithoutSnapshots && p.isReady(member.Node) {
-			return refuseOldProcess(member.Node)
-		}
 	}
 
 	err := p.checkIdle(v)

@@ -180,16 +180,6 @@ func TestFailedHookFailsWholeCutAtOnce(t *testing.T) {
 	})
 }
 
-func TestCutDoesNotWaitForProcessWithoutSnapshots(t *testing.T) {
-	withSpreadProject(t, func(s *spreadProject) {
-		mirror := s.copyOn(s.dataNode, "uploads")
-		mirror.Snapshots = mirrorstate.Snapshots{}
-		mirror.OldProcess = storage.VersionWithoutSnapshots
-		s.run(300 * time.Millisecond)
-		s.poll(storage.ClaimFailed, "older version")
-	})
-}
-
 func TestLaterCutTakesOverName(t *testing.T) {
 	withSpreadProject(t, func(s *spreadProject) {
 		s.save()

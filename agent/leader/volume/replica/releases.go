@@ -68,31 +68,6 @@ func (p *pass) dropReleaseSnapshot(snapshot storage.Snapshot, reason string) {
 	}
 }
 
-// yieldReleaseSnapshots deletes the oldest snapshot of a release, except the newest one, while a
-// disk is short of room. A mirror process of release 0.5.0 drops snapshots by age, and the
-// oldest may be a user's.
-func (p *pass) yieldReleaseSnapshots(v *volume) {
-	releases := v.releaseSnapshots()
-	if len(releases) < 2 || v.countSnapshots() == len(releases) {
-		return
-	}
-	isBeingDeleted := func(s storage.Snapshot) bool { return s.Phase == storage.SnapshotDeleted && len(s.Nodes) > 0 }
-	if slices.ContainsFunc(v.state.Mirror.Snapshots, isBeingDeleted) {
-		return // the sizes are about to change
-	}
-
-	for _, member := range v.state.Mirror.Members {
-		report, _ := p.reports.member(v, member)
-		if report.OldProcess == "" && p.term.Format() >= storage.FormatRoom {
-			continue // the node follows the ranks of roomPolicy
-		}
-		if n := p.nodes[member.Node]; n != nil && n.ready && 2*report.Snapshots.Bytes() > n.freeForData() {
-			p.dropReleaseSnapshot(releases[0], "node "+member.Node+" needs the room for other snapshots")
-			return
-		}
-	}
-}
-
 // RetainReleaseSnapshots records why the snapshots of a namespace's releases are kept, and deletes those
 // without a reason. reasons is keyed by a snapshot's ID or request. A snapshot that has replaced a
 // deleted one takes over its name.

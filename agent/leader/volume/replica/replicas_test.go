@@ -7,7 +7,6 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
-	"github.com/skein-dev/skein/agent/leader"
 	"github.com/skein-dev/skein/agent/leader/leadertest"
 	"github.com/skein-dev/skein/agent/leader/volume/replica"
 	"github.com/skein-dev/skein/agent/object"
@@ -177,29 +176,15 @@ func TestGroupHasShortestSyncInterval(t *testing.T) {
 	})
 }
 
-// An idle cluster writes nothing, and no replicas are assigned in a stored format that predates
-// them.
-func TestReplicasRequireFormatAndSettle(t *testing.T) {
+func TestIdleClusterWritesNothing(t *testing.T) {
 	leadertest.Run(t, []string{"n1", "n2"}, func(w *leadertest.World) {
-		format := uint32(storage.FormatVolumeCopies - 1)
-		w.StopLeader()
-		w.Configure(func(cfg *leader.Config) {
-			cfg.Format = func() uint32 { return format }
-		})
-		w.StartLeader()
 		w.PutClaim("data", corev1.ReadWriteOnce)
 		w.Deploy("db", 1, "db:v1", leadertest.MountClaims("data"))
 		time.Sleep(5 * time.Minute)
-		if got := replicasOf(w, "data"); got != nil {
-			t.Errorf("older format: got replicas %+v, want none", got)
-		}
-		w.StopLeader()
-		format++
-		w.StartLeader()
-		w.Settle()
 		if got := replicasOf(w, "data"); len(got) != 1 {
-			t.Errorf("new format: got replicas %+v, want one", got)
+			t.Errorf("got replicas %+v, want one", got)
 		}
+
 		w.Watch(func(txn *logv1.Txn) { t.Errorf("idle cluster wrote %v", txn) })
 		time.Sleep(30 * time.Minute) // after a longer wait, the leader would delete expired Events
 		w.Watch(nil)

@@ -7,7 +7,6 @@ import (
 
 	"github.com/skein-dev/skein/agent/leader/controller"
 	"github.com/skein-dev/skein/agent/object"
-	"github.com/skein-dev/skein/agent/object/storage"
 	"github.com/skein-dev/skein/agent/store"
 	"github.com/skein-dev/skein/consensus/state"
 )
@@ -18,10 +17,6 @@ type requestFunc func(p *pass, v *volume, g *group) error
 
 // handleRequest applies a user's request to the volume of a claim, and commits the result.
 func (c *Controller) handleRequest(ctx context.Context, claim state.Key, apply requestFunc) error {
-	if c.term.Format() < storage.FormatVolumeCopies {
-		return refuse("upgrade every node first",
-			"a node runs an older version that does not support moving volumes")
-	}
 	return c.term.Step(ctx, claim, func(ctx context.Context, _ state.Key) (time.Duration, error) {
 		return 0, c.commitRequest(ctx, claim, apply)
 	})

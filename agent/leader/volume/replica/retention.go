@@ -8,7 +8,6 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
-	"github.com/skein-dev/skein/agent/object/release"
 	"github.com/skein-dev/skein/agent/object/storage"
 	"github.com/skein-dev/skein/consensus/state"
 	"github.com/skein-dev/skein/internal/storage/mirrorstate"
@@ -75,9 +74,6 @@ func (c *Controller) KeepSnapshot(ctx context.Context, claim state.Key, name str
 func (p *pass) checkKeepable(v *volume, snapshot *storage.Snapshot) error {
 	claim := v.claimRef()
 	switch {
-	case p.term.Format() < release.RunFormat:
-		return refuse(`upgrade every node first; "skein get nodes -o wide" shows their versions`,
-			"a node runs an older version that would delete the snapshot anyway")
 	case snapshot.Phase == storage.SnapshotPending:
 		return transientError{refuse("wait for it to finish", "snapshot %s is still being taken", snapshot.Name)}
 	case snapshot.Reason == storage.SnapshotRetired:

@@ -10,7 +10,6 @@ import (
 
 	"github.com/skein-dev/skein/agent/leader/cache"
 	"github.com/skein-dev/skein/agent/leader/controller"
-	"github.com/skein-dev/skein/agent/object/release"
 	"github.com/skein-dev/skein/agent/object/storage"
 )
 
@@ -133,7 +132,7 @@ func (p *pass) resumeUnknownRevert(v *volume) {
 			Name:     name,
 			Target:   mark[0],
 			Fallback: mark[1],
-			Discard:  discards && p.term.Format() >= release.RunFormat,
+			Discard:  discards,
 			Attempt:  attempt,
 		}
 		p.event(member, corev1.EventTypeWarning, "VolumeReverts", "resuming an interrupted revert to snapshot "+name)

@@ -211,7 +211,7 @@ func TestRevertIsRefusedBeforePodsStop(t *testing.T) {
 		m.snapshot("large")
 		large := slices.Clone(m.copyOn(primary, "wal").Snapshots.List)
 		large[0].Bytes = 60 << 30
-		large[0].RoomToRevert = 0 // as in release 0.5.0
+		large[0].RoomToRevert = 600 << 30
 		m.copyOn(primary, "wal").Snapshots.List = large
 		m.run(time.Second)
 		wantRefusal(t, revert("large"), "free disk space")

@@ -5,8 +5,6 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
-	"github.com/skein-dev/skein/agent/object/cluster"
-	"github.com/skein-dev/skein/agent/object/release"
 	"github.com/skein-dev/skein/agent/object/storage"
 )
 
@@ -15,26 +13,16 @@ import (
 // that the revert overwrites. Once a volume may have changed, the revert can only be completed.
 
 // planDiscard returns the names of the snapshots that a revert with Discard deletes.
-func (p *pass) planDiscard(parts []revertPart) ([]string, error) {
-	if p.term.Format() < release.RunFormat {
-		return nil, refuse(`upgrade every node first; "skein get nodes -o wide" shows their versions`,
-			"a node runs an older version, which cannot discard the newer data")
-	}
-
+func (p *pass) planDiscard(parts []revertPart) []string {
 	var names []string
 	for _, part := range parts {
-		if list := p.snapshotsFrom(part.volume, part.node, part.target); list != nil && list[0].RoomToRevert == 0 {
-			return nil, refuse(`run "`+cluster.ReplacementCommand+`"`,
-				"the mirror process on node %s is from an older version, which cannot discard the newer data", part.node)
-		}
-
 		for _, snapshot := range p.newerSnapshots(part.volume, part.target) {
 			if snapshot.Phase == storage.SnapshotReady && !slices.Contains(names, snapshot.Name) {
 				names = append(names, snapshot.Name)
 			}
 		}
 	}
-	return names, nil
+	return names
 }
 
 // newerSnapshots returns the listed snapshots that follow the target on a copy in sync, once for each

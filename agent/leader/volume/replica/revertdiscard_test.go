@@ -80,10 +80,6 @@ func TestDiscardChangesNothingUnlessAllTargetsAreVerified(t *testing.T) {
 		if result := m.VolumeStateOf("data").Mirror.LastRevert; !strings.Contains(result.Problem, "damaged") {
 			t.Errorf("the result is %+v, want the cause", result)
 		}
-
-		m.changeOldest(primary, 0, 0) // as in release 0.5.0
-		_, err := m.requestRevert(storage.RevertRequest{Name: "a", Discard: true})
-		wantRefusal(t, err, "--replace-mirror-processes")
 	})
 }
 

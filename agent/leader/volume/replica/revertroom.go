@@ -3,7 +3,6 @@ package replica
 import (
 	"slices"
 
-	"github.com/skein-dev/skein/agent/object/cluster"
 	"github.com/skein-dev/skein/internal/storage/headroom"
 	"github.com/skein-dev/skein/internal/storage/mirrorstate"
 	"github.com/skein-dev/skein/internal/text/bytesize"
@@ -35,9 +34,7 @@ func (p *pass) snapshotsFrom(v *volume, node, id string) []mirrorstate.Snapshot 
 // that the revert deletes.
 func (p *pass) checkRevertParts(parts []revertPart, discard bool) (discarded []string, err error) {
 	if discard {
-		if discarded, err = p.planDiscard(parts); err != nil {
-			return nil, err
-		}
+		discarded = p.planDiscard(parts)
 	}
 
 	need, short := p.findShortage(parts, discard)
@@ -46,12 +43,7 @@ func (p *pass) checkRevertParts(parts []revertPart, discard bool) (discarded []s
 	}
 
 	hint := "free up that much on the node"
-	_, shortAnyway := p.findShortage(parts, true)
-	_, discardErr := p.planDiscard(parts)
-	switch {
-	case need.oldProcess:
-		hint += `, or run "` + cluster.ReplacementCommand + `", because its older mirror process needs more room`
-	case !shortAnyway && discardErr == nil:
+	if _, shortAnyway := p.findShortage(parts, true); !shortAnyway {
 		hint += ", or add --discard-newer-data to delete the newer data permanently"
 	}
 
@@ -62,11 +54,10 @@ func (p *pass) checkRevertParts(parts []revertPart, discard bool) (discarded []s
 
 // A roomNeed is the disk space that a revert takes on one node.
 type roomNeed struct {
-	node       string
-	volumes    group
-	bytes      int64
-	oldProcess bool // a figure is from release 0.5.0, which does not use the headroom
-	missing    int64
+	node    string
+	volumes group
+	bytes   int64
+	missing int64
 }
 
 // findShortage returns the first node that has a copy in sync, but no room to revert it.
@@ -98,14 +89,10 @@ func (p *pass) addNeed(need *roomNeed, part revertPart, discard bool) {
 	}
 
 	need.volumes.volumes = append(need.volumes.volumes, part.volume)
-	switch target := list[0]; {
-	case target.RoomToRevert == 0:
-		need.oldProcess = true
-		need.bytes += 2 * mirrorstate.Snapshots{List: list}.ChangedSince(target.ID) // it takes half of the free space
-	case discard:
-		need.bytes += target.RoomToDiscard
-	default:
-		need.bytes += target.RoomToRevert
+	if discard {
+		need.bytes += list[0].RoomToDiscard
+	} else {
+		need.bytes += list[0].RoomToRevert
 	}
 }
 
@@ -115,7 +102,7 @@ func (p *pass) missingRoom(need roomNeed) int64 {
 	disk, _ := p.term.Cache.View.Disks.Measured(need.node)
 	p.term.Cache.Unlock()
 
-	if need.oldProcess || disk.Size == 0 {
+	if disk.Size == 0 {
 		return need.bytes - p.nodes[need.node].freeForData()
 	}
 	return headroom.MissingForRevert(need.bytes, disk.Free, disk.Size)

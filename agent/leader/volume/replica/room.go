@@ -17,8 +17,8 @@ const (
 )
 
 // newMirrorState returns the state of a mirrored volume that is being created.
-func (p *pass) newMirrorState(record mirrorstate.Record) *storage.MirrorState {
-	return &storage.MirrorState{Record: record, Limited: record.Thin && p.term.Format() >= storage.FormatRoom}
+func newMirrorState(record mirrorstate.Record) *storage.MirrorState {
+	return &storage.MirrorState{Record: record, Limited: record.Thin}
 }
 
 // isPreview reports whether a volume belongs to a preview of another project.
@@ -30,10 +30,6 @@ func (p *pass) isPreview(v *volume) bool {
 // roomPolicy returns how the copies of a mirrored volume share their disks. It does not depend on the
 // time, so it holds while a node has no agent.
 func (p *pass) roomPolicy(v *volume) mirrorstate.RoomPolicy {
-	if p.term.Format() < storage.FormatRoom {
-		return mirrorstate.RoomPolicy{}
-	}
-
 	mirror := v.state.Mirror
 	policy := mirrorstate.RoomPolicy{
 		Preview:   p.isPreview(v),

@@ -8,7 +8,6 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
-	"github.com/skein-dev/skein/agent/object/cluster"
 	"github.com/skein-dev/skein/agent/object/projectop"
 	"github.com/skein-dev/skein/agent/object/storage"
 	"github.com/skein-dev/skein/consensus/state"
@@ -65,9 +64,6 @@ func (p *pass) checkSupportsSnapshots(v *volume) error {
 	case !v.ownership.Mirrored:
 		return refuse(fmt.Sprintf(`convert it with "skein volume mirror %s -n %s"`, claim.Name, claim.Namespace),
 			"%s is a directory, and only mirrored volumes have snapshots", v.claimName())
-	case p.term.Format() < storage.FormatSnapshots:
-		return refuse(`upgrade every node first; "skein get nodes -o wide" shows their versions`,
-			"a node runs an older version that does not support snapshots")
 	case !p.ctrl.confirmed(v):
 		return transientError{refuse(`run "skein status" for details`, "%s is waiting for its nodes", v.claimName())}
 	}
@@ -106,15 +102,11 @@ func (p *pass) checkAvailable(v *volume) error {
 		report, reported := p.reports.member(v, member)
 		running := reported && p.isReady(member.Node) && !report.Failed && report.Record.Revision > 0
 		if running && !report.Snapshots.Known {
-			return transientError{refuseOldProcess(member.Node)}
+			return transientError{refuse(`run "skein status" for details`,
+				"node %s has not opened its copy of %s yet", member.Node, v.claimName())}
 		}
 	}
 	return nil
-}
-
-func refuseOldProcess(node string) error {
-	return refuse(`run "`+cluster.ReplacementCommand+`"`,
-		"the mirror process on node %s is from an older version that does not support snapshots", node)
 }
 
 // servingReport returns the report of a volume's primary, if that serves the current epoch.

@@ -29,7 +29,7 @@ const (
 
 // supportsSnapshots reports whether a volume's list of snapshots can be maintained.
 func (p *pass) supportsSnapshots(v *volume) bool {
-	return v.ownership.Mirrored && p.ctrl.confirmed(v) && p.term.Format() >= storage.FormatSnapshots
+	return v.ownership.Mirrored && p.ctrl.confirmed(v)
 }
 
 // trackSnapshots updates a volume's list of snapshots.
@@ -41,7 +41,6 @@ func (p *pass) trackSnapshots(v *volume) error {
 
 	p.adoptSnapshots(v)
 	p.finishCut(v)
-	p.yieldReleaseSnapshots(v)
 
 	var kept []storage.Snapshot
 	for _, snapshot := range mirror.Snapshots {

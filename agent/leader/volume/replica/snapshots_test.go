@@ -147,7 +147,7 @@ func TestSnapshotRequestsAreChecked(t *testing.T) {
 
 		m.copyOn(mirror, "data").Snapshots = mirrorstate.Snapshots{}
 		m.run(time.Second)
-		wantRefusal(t, take("b"), "--replace-mirror-processes")
+		wantRefusal(t, take("b"), "has not opened its copy")
 	})
 }
 

@@ -5,7 +5,6 @@ import (
 	"slices"
 	"time"
 
-	"github.com/skein-dev/skein/agent/object/release"
 	"github.com/skein-dev/skein/agent/object/storage"
 	"github.com/skein-dev/skein/internal/storage/mirrorstate"
 )
@@ -30,7 +29,7 @@ type idleTransfer struct {
 func (p *pass) trackTransfer(v *volume) {
 	mirror := v.state.Mirror
 	switch {
-	case p.term.Format() < release.RunFormat || !p.expectsTransfer(v):
+	case !p.expectsTransfer(v):
 		mirror.TransferUntil = time.Time{}
 	case mirror.TransferUntil.IsZero():
 		mirror.TransferUntil = p.stamp().Add(snapshotTransferTimeout)

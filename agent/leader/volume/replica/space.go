@@ -220,7 +220,7 @@ func (p *pass) reserveSpace(v *volume) error {
 	}
 
 	if v.claim == nil {
-		mirror.Unreserved = mirror.Unreserved || p.term.Format() >= storage.FormatUnreserved
+		mirror.Unreserved = true
 		mirror.NoRoom = ""
 		return nil
 	}

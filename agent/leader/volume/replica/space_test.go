@@ -10,7 +10,6 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/api/resource"
 
-	"github.com/skein-dev/skein/agent/leader"
 	"github.com/skein-dev/skein/agent/leader/leadertest"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/storage"
@@ -179,20 +178,6 @@ func TestUndeletedVolumeReplacesMirrorWithoutRoom(t *testing.T) {
 	})
 }
 
-func TestReservationIsKeptAtOlderFormat(t *testing.T) {
-	withMirrors(t, 3, func(m *mirrorNodes) {
-		m.StopLeader()
-		m.Configure(func(cfg *leader.Config) { cfg.Format = func() uint32 { return storage.FormatUnreserved - 1 } })
-		m.StartLeader()
-
-		m.putMirroredClaim("data", nil)
-		m.deploy("data")
-		if nodes := m.deleteData(); len(nodes) > 0 {
-			t.Errorf("the volume has given up its reservation on %v", nodes)
-		}
-	})
-}
-
 func TestMoveNeedsRoom(t *testing.T) {
 	withMirrors(t, 4, func(m *mirrorNodes) {
 		m.putMirroredClaim("data", nil)
@@ -212,28 +197,6 @@ func TestMoveNeedsRoom(t *testing.T) {
 }
 
 // A reserved image replaces the space into which the empty directory could have grown.
-func TestConversionNeedsRoomOnce(t *testing.T) {
-	withMirrors(t, 3, func(m *mirrorNodes) {
-		m.StopLeader()
-		m.configureFormatBeforeThin()
-		m.StartLeader()
-
-		m.deployDirectory()
-		owner := m.VolumeNode("data")
-
-		m.reportRoom(owner, 900*mib)
-		if err := m.Leader().ConvertVolume(m.Ctx, leadertest.ClaimKey("data"), storage.ToMirrored); err == nil {
-			t.Fatal("an image of 1 GiB was accepted in 900 MiB")
-		}
-
-		m.reportRoom(owner, gib)
-		m.convert(storage.ToMirrored)
-		m.progress(copyDone)
-		m.wantKind(storage.ToMirrored)
-		m.wantNotThin()
-	})
-}
-
 func TestRestoredDataWaitsForRoom(t *testing.T) {
 	withMirrors(t, 3, func(m *mirrorNodes) {
 		m.deployDirectory()

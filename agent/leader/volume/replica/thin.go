@@ -26,16 +26,12 @@ func (v *volume) setThin(thin bool, deviceSize int64) {
 	storage.SetOwnership(v.pv, v.ownership)
 }
 
-// newMirror returns the kind of mirrored volume that a directory can become now.
-func (p *pass) newMirror(v *volume) (thin bool, deviceSize int64) {
+// newDeviceSize returns the Ownership.DeviceSize of the thin volume that a directory can become now.
+func (p *pass) newDeviceSize(v *volume) int64 {
 	p.term.Cache.Lock()
 	defer p.term.Cache.Unlock()
 
-	thin, deviceSize = p.term.Cache.NewMirror(v.owner())
-	if !thin || p.term.Format() < storage.FormatThin {
-		return false, 0
-	}
-	return true, deviceSize
+	return p.term.Cache.Support().DeviceSize(v.owner())
 }
 
 // chooseRestoredKind decides which volume a restored directory becomes, before it gets a record. The
@@ -46,32 +42,28 @@ func (p *pass) chooseRestoredKind(v *volume) {
 		return
 	}
 
-	thin, deviceSize := p.newMirror(v)
 	if v.ownership.DeviceSize == 0 {
-		v.setThin(thin, 0)
-		return
+		return // it is limited to the claim's size
 	}
 
-	if obstacle := p.automaticObstacle(v, thin); obstacle != "" {
+	if obstacle := p.automaticObstacle(v); obstacle != "" {
 		v.state.AwaitsMirror = false
 		p.cancelConversion(v, obstacle)
 		return
 	}
 
 	// A node with quotas would enforce the claim's size, but the replaced volume did not.
+	deviceSize := p.newDeviceSize(v)
 	replacedWasLarger := v.ownership.DeviceSize > v.pv.Spec.Capacity.Storage().Value()
 	if deviceSize > 0 || !replacedWasLarger {
 		v.setThin(true, deviceSize)
 	}
 }
 
-// automaticObstacle returns why a restored directory cannot become an automatic volume, or "". thin
-// is the result of newMirror.
-func (p *pass) automaticObstacle(v *volume, thin bool) string {
+// automaticObstacle returns why a restored directory cannot become an automatic volume, or "".
+func (p *pass) automaticObstacle(v *volume) string {
 	owner := p.nodes[v.owner()]
 	switch {
-	case !thin:
-		return "some nodes do not support thin volumes yet"
 	case owner != nil && owner.mirrorObstacle != "":
 		return owner.mirrorObstacle
 	case owner != nil && !owner.fitsImage(v, v.reservation()):

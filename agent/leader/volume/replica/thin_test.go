@@ -8,7 +8,6 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/api/resource"
 
-	"github.com/skein-dev/skein/agent/leader"
 	"github.com/skein-dev/skein/agent/leader/leadertest"
 	"github.com/skein-dev/skein/agent/leader/volume/replica"
 	"github.com/skein-dev/skein/agent/object"
@@ -93,10 +92,6 @@ func (m *mirrorNodes) wantNotThin() {
 	}
 }
 
-func (m *mirrorNodes) configureFormatBeforeThin() {
-	m.Configure(func(cfg *leader.Config) { cfg.Format = func() uint32 { return storage.FormatThin - 1 } })
-}
-
 func TestConversionGivesAutomaticVolume(t *testing.T) {
 	withMirrors(t, 3, func(m *mirrorNodes) {
 		m.deployDirectory()
@@ -177,23 +172,6 @@ func TestRestoredDataBecomesAutomatic(t *testing.T) {
 		m.progress(copyDone)
 		m.wantKind(storage.ToMirrored)
 		m.wantAutomatic()
-	})
-}
-
-func TestRestoredAutomaticDataIsNeverReserved(t *testing.T) {
-	withMirrors(t, 3, func(m *mirrorNodes) {
-		m.deployDirectory()
-		m.StopLeader()
-		m.awaitAutomatic()
-		m.configureFormatBeforeThin()
-		m.StartLeader()
-
-		m.run(20 * time.Second)
-		m.wantKind(storage.ToDirectory)
-		m.wantNotThin()
-		if s := m.VolumeStateOf("data"); s.AwaitsMirror || s.Mirror != nil || s.Move != nil {
-			t.Errorf("the volume's state is %+v, want a plain directory", s)
-		}
 	})
 }
 

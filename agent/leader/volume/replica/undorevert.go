@@ -9,7 +9,6 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/skein-dev/skein/agent/leader/cache"
-	"github.com/skein-dev/skein/agent/object/release"
 	"github.com/skein-dev/skein/agent/object/storage"
 )
 
@@ -114,11 +113,6 @@ func (p *pass) nodeToRevertOn(u *undoRevert, g *group) (string, error) {
 		return g.owner(), nil
 	}
 	target := u.targets[v]
-
-	// A leader of release 0.5.0 would cancel a revert that waits for a move.
-	if p.term.Format() < release.RunFormat {
-		return "", p.refuseSnapshotElsewhere(v, target)
-	}
 
 	err := refuse("restore a backup", "no node has snapshot %s of %s", target.Name, v.claimName())
 	for _, node := range target.Nodes {
