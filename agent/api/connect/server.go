@@ -14,10 +14,7 @@ import (
 	"github.com/skein-dev/skein/agent/api/rollouts"
 	"github.com/skein-dev/skein/agent/api/snapshots"
 	"github.com/skein-dev/skein/agent/api/streaming"
-	"github.com/skein-dev/skein/agent/object/placement"
 	"github.com/skein-dev/skein/agent/object/projectnetwork"
-	"github.com/skein-dev/skein/agent/object/release"
-	"github.com/skein-dev/skein/agent/object/storage"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 	"github.com/skein-dev/skein/proto/skein/v1/skeinv1connect"
 )
@@ -102,11 +99,10 @@ func (c *ClusterHandler) Version(context.Context, *skeinv1.VersionRequest) (*ske
 	return &skeinv1.VersionResponse{
 		Version: v.GetVersion(), GoVersion: v.GetGoVersion(), RuncVersion: v.GetRuncVersion(),
 		Node: c.Cfg.Name, Leader: c.Cfg.Consensus.Leader(),
-		VolumeKinds:  c.Cfg.Format == nil || c.Cfg.Format() >= storage.FormatThin,
-		RunsReleases: c.Cfg.Format == nil || c.Cfg.Format() >= release.RunFormat,
-		Rehearses:    c.Cfg.Format == nil || c.Cfg.Format() >= release.RehearsalFormat,
 
-		PlacesProjects:   c.Cfg.Format == nil || c.Cfg.Format() >= placement.Format,
+		// The CLI of 0.7.0 requires these.
+		VolumeKinds: true, RunsReleases: true, Rehearses: true, PlacesProjects: true,
+
 		IsolatesProjects: c.Cfg.Format == nil || c.Cfg.Format() >= projectnetwork.Format,
 	}, nil
 }

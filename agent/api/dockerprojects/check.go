@@ -61,7 +61,7 @@ func (h *handler) TakeDockerBaseline(ctx context.Context, req *skeinv1.TakeDocke
 	for _, pod := range move.Containers {
 		live = append(live, pod)
 	}
-	project := checks.Project{Inspector: move, Namespace: namespace, Detailed: true, Check: release.PageCheck{Path: req.GetCheckPath(), Text: req.GetCheckText()}}
+	project := checks.Project{Inspector: move, Namespace: namespace, Check: release.PageCheck{Path: req.GetCheckPath(), Text: req.GetCheckText()}}
 	baseline, err := project.Baseline(ctx, live, nil)
 	if err != nil {
 		return nil, refusal("run the command again", "cannot examine project %s in Docker: %v", namespace, err)

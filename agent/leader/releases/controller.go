@@ -43,7 +43,7 @@ type Config struct {
 	Volumes Volumes
 	// Files returns the store of local files. If nil, releases that change such files are refused.
 	Files func() write.Files
-	// Objects returns the Store of this node's API. If nil, undos are refused.
+	// Objects returns the Store of this node's API.
 	Objects func() *store.Store
 	// ActAs returns the Actor for a user, or an error if the user's credential is no longer valid. If
 	// nil, the cluster writes all objects.
@@ -192,6 +192,3 @@ func (c *Controller) remove(ctx context.Context, h *history.Copy) error {
 	}
 	return c.snapshots.DeleteUnused(ctx, h.Namespace)
 }
-
-var errOlderNode = history.Refuse(`upgrade every node first; "skein get nodes -o wide" shows their versions`,
-	"a node runs an older version that does not support releases")

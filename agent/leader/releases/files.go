@@ -138,7 +138,7 @@ func recordFileResult(run *release.Run, f *release.File, result release.FileResu
 
 // retainFiles deletes the versions of files that no release needs, once after a run has ended.
 func (r *runner) retainFiles(ctx context.Context) {
-	if r.retained || r.cfg.Files == nil || !r.runsReleases() {
+	if r.retained || r.cfg.Files == nil {
 		return
 	}
 	r.retained = true

@@ -6,7 +6,6 @@ import (
 	"github.com/skein-dev/skein/agent/leader/releases/accepted"
 	"github.com/skein-dev/skein/agent/leader/releases/history"
 	"github.com/skein-dev/skein/agent/object"
-	"github.com/skein-dev/skein/agent/object/release"
 	"github.com/skein-dev/skein/consensus/state"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
@@ -23,9 +22,6 @@ func (c *Controller) Record(ctx context.Context, user string, req *skeinv1.Recor
 	if err := checkID(req.GetId()); err != nil {
 		return nil, err
 	}
-	if c.term.Format() < release.Format {
-		return &skeinv1.RecordReleaseResponse{Unsupported: true}, nil
-	}
 
 	key := object.ProjectHistoryKey(req.GetNamespace())
 	if req.GetStep() == skeinv1.ReleaseStep_RELEASE_STEP_HOLD {
@@ -37,7 +33,7 @@ func (c *Controller) Record(ctx context.Context, user string, req *skeinv1.Recor
 		return &skeinv1.RecordReleaseResponse{HeldBy: blocked.What, HeldHint: blocked.Hint}, err
 	}
 
-	resp := &skeinv1.RecordReleaseResponse{RunsReleases: c.runsReleases()}
+	resp := &skeinv1.RecordReleaseResponse{RunsReleases: true}
 	switch req.GetStep() {
 	case skeinv1.ReleaseStep_RELEASE_STEP_BEGIN:
 		err = c.histories.Update(ctx, key, func(h *history.Copy) error { return c.legacy.Begin(ctx, h, user, req, resp) })
@@ -74,7 +70,7 @@ func (c *Controller) reserve(ctx context.Context, key state.Key, user string, re
 	if blocked.Exists() {
 		return &skeinv1.RecordReleaseResponse{HeldBy: blocked.What, HeldHint: blocked.Hint, Interruptible: blocked.Interruptible}, nil
 	}
-	return &skeinv1.RecordReleaseResponse{RunsReleases: c.runsReleases(), Base: accepted.Base(before.History)}, nil
+	return &skeinv1.RecordReleaseResponse{RunsReleases: true, Base: accepted.Base(before.History)}, nil
 }
 
 func checkID(id string) error {

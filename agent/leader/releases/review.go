@@ -30,9 +30,9 @@ type reviewMemory struct {
 	judge    *judge.Judge
 }
 
-// inspects reports whether all nodes can examine an open project.
+// inspects reports whether the leader can examine an open project.
 func (c *Controller) inspects() bool {
-	return c.rehearses() && c.cfg.Inspector != nil
+	return c.cfg.Inspector != nil
 }
 
 // newReview returns the review of an update or an "apply --trial" that gets no trial.
@@ -47,7 +47,7 @@ func newReview(options *skeinv1.TrialOptions, in plan.Input) *release.Review {
 }
 
 func (r *runner) checksOf(review *release.Review) checks.Project {
-	return checks.Project{Inspector: r.cfg.Inspector(), Namespace: r.key.Namespace, Detailed: true, Check: review.Check, Exposed: review.Exposed}
+	return checks.Project{Inspector: r.cfg.Inspector(), Namespace: r.key.Namespace, Check: review.Check, Exposed: review.Exposed}
 }
 
 // examineEarlier takes the baseline of a review. It returns the delay until the next step.

@@ -61,10 +61,6 @@ func (req SubmitRequest) check(ctx context.Context) (checkedRequest, error) {
 
 // Submit plans a release and, unless the request is a dry run, stores it. A runner then carries it out.
 func (c *Controller) Submit(ctx context.Context, req SubmitRequest) (*skeinv1.SubmitReleaseResponse, error) {
-	if !c.runsReleases() {
-		return nil, errOlderNode
-	}
-
 	key := object.ProjectHistoryKey(req.GetApply().GetNamespace())
 	if req.GetApply().GetDryRun() {
 		return c.preview(ctx, key, req)
@@ -94,10 +90,6 @@ func (c *Controller) Submit(ctx context.Context, req SubmitRequest) (*skeinv1.Su
 		c.conflicts.EndReservation(key.Namespace, req.GetId())
 	}
 	return resp, err
-}
-
-func (c *Controller) runsReleases() bool {
-	return c.term.Format() >= release.RunFormat && c.cfg.Objects != nil
 }
 
 func (c *Controller) preview(ctx context.Context, key state.Key, req SubmitRequest) (*skeinv1.SubmitReleaseResponse, error) {

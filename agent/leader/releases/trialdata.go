@@ -59,12 +59,12 @@ func (c *Controller) protectionOf(namespace string, live, desired plan.Objects, 
 	case onHost != "":
 		return protection{}, history.Refuse(withoutIsolation(namespace), "a trial cannot close service %s, because it uses the host's network", onHost)
 	}
-	if err := c.checkOverlaysAllowed(namespace, data, options); err != nil {
+	if err := checkOverlaysAllowed(namespace, data, options); err != nil {
 		return protection{}, err
 	}
 
 	var p protection
-	coversAdded := len(data.added) > 0 && c.rehearses() && !options.GetUnisolated()
+	coversAdded := len(data.added) > 0 && !options.GetUnisolated()
 	if needsOverlay || coversAdded {
 		p.overlay = &release.Overlay{HostPaths: data.hostPaths, Claims: slices.Concat(data.directories, data.added)}
 	}
@@ -76,21 +76,14 @@ func withoutIsolation(project string) string {
 	return withoutTrial(project) + `; "x-skein: {trial: {isolate: false}}" allows automatic updates that revert no data`
 }
 
-func (c *Controller) rehearses() bool { return c.term.Format() >= release.RehearsalFormat }
-
-// checkOverlaysAllowed refuses storage without snapshots, unless all nodes support overlays, and the user
-// has been informed of the second run.
-func (c *Controller) checkOverlaysAllowed(namespace string, data writableData, options *skeinv1.TrialOptions) error {
-	var remedy string
-	switch {
-	case !c.rehearses():
-		remedy = "to rehearse on an overlay, upgrade all nodes"
-	case !options.GetAllowOverlays():
-		remedy = "to rehearse on an overlay, " + applyhint.Run(namespace) + " with skein 0.7.0 or later"
-	default:
+// checkOverlaysAllowed refuses storage without snapshots, unless the user has been informed of the second
+// run. A policy that was stored before 0.7.0 lacks that consent.
+func checkOverlaysAllowed(namespace string, data writableData, options *skeinv1.TrialOptions) error {
+	if options.GetAllowOverlays() {
 		return nil
 	}
 
+	remedy := "to rehearse on an overlay, " + applyhint.Run(namespace) + " with skein 0.7.0 or later"
 	if len(data.hostPaths) > 0 {
 		return history.Refuse(remedy, "a trial cannot undo writes to the host path %s", data.hostPaths[0])
 	}

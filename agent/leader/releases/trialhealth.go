@@ -50,7 +50,7 @@ func failsByItself(seen plan.Status) bool {
 // It has no time limit, because the fix may take weeks.
 func (c *Controller) brokenByUpdate(h *release.History, in plan.Input) bool {
 	r := accepted.Updated(h)
-	if r == nil || !c.rehearses() {
+	if r == nil {
 		return false
 	}
 

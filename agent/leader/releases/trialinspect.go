@@ -68,7 +68,7 @@ func (r *trialRunner) whyBusy(ctx context.Context, h *history.Copy, in plan.Inpu
 }
 
 func (r *trialRunner) checksOf(t *release.Trial) checks.Project {
-	return checks.Project{Inspector: r.cfg.Inspector(), Namespace: r.key.Namespace, Detailed: t.Rehearses, Check: t.Check, Exposed: t.Exposed}
+	return checks.Project{Inspector: r.cfg.Inspector(), Namespace: r.key.Namespace, Check: t.Check, Exposed: t.Exposed}
 }
 
 func (r *trialRunner) takeBaseline(ctx context.Context, h *history.Copy, live plan.Objects) (baseline release.Inspection, err error) {

@@ -32,7 +32,7 @@ func withoutTrial(project string) string {
 
 // planTrial returns the trial for a draft, or nil if there is no data to protect.
 func (c *Controller) planTrial(h *history.Copy, req checkedRequest, d *draft) (*release.Trial, error) {
-	if err := c.checkTrialOptions(req.GetTrial()); err != nil {
+	if err := checkTrialOptions(req.GetTrial()); err != nil {
 		return nil, err
 	}
 	data, err := c.protectionOf(h.Namespace, d.Live, d.Desired, req.GetNewClaims(), req.GetTrial())
@@ -73,12 +73,13 @@ func (c *Controller) newTrial(req checkedRequest, d *draft, data protection) *re
 		Deadline: cmp.Or(time.Duration(options.GetDeadlineMs())*time.Millisecond, release.DefaultDeadline),
 		Phase:    release.TrialPreparing, Since: c.live.Now(), Generation: c.live.Generation(),
 
-		Rehearses: c.rehearses(), Overlay: data.overlay, Unisolated: options.GetUnisolated(), OnlyPulls: c.rehearses() && d.onlyPulls() && !c.hasPushedImage(req.GetApply().GetNamespace(), d.run),
-		Check: release.PageCheck{Path: options.GetCheckPath(), Text: options.GetCheckText()}, Exposed: options.GetExposed(),
+		Rehearses: true, Overlay: data.overlay, Unisolated: options.GetUnisolated(),
+		OnlyPulls: d.onlyPulls() && !c.hasPushedImage(req.GetApply().GetNamespace(), d.run),
+		Check:     release.PageCheck{Path: options.GetCheckPath(), Text: options.GetCheckText()}, Exposed: options.GetExposed(),
 	}
 }
 
-func (c *Controller) checkTrialOptions(options *skeinv1.TrialOptions) error {
+func checkTrialOptions(options *skeinv1.TrialOptions) error {
 	limits := []int64{options.GetSettleMs(), options.GetDeadlineMs()}
 	if slices.Min(limits) < 0 || slices.Max(limits) > maxTrialTime.Milliseconds() {
 		return history.Refuse("", "the settling time and the deadline of a trial must be between 0 and %s", maxTrialTime)
@@ -93,11 +94,6 @@ func (c *Controller) checkTrialOptions(options *skeinv1.TrialOptions) error {
 		if err := autoupdate.ValidateCheck(options.GetCheckPath(), options.GetCheckText()); err != nil {
 			return history.Refuse("", "trial.check is invalid: %v", err)
 		}
-	}
-
-	needsNewNodes := hasCheck || options.GetUnisolated()
-	if needsNewNodes && !c.rehearses() {
-		return history.Refuse("upgrade all nodes", "trial.check and trial.isolate are not supported while some nodes run an older version")
 	}
 	return nil
 }

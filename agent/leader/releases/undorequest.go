@@ -16,9 +16,6 @@ import (
 // Undo checks an undo and returns its effects. If the request has a confirmed plan, Undo also
 // commits the intent, which the controller then carries out.
 func (c *Controller) Undo(ctx context.Context, req undocheck.Request) (out *skeinv1.UndoPlan, err error) {
-	if c.term.Format() < release.Format || c.cfg.Objects == nil {
-		return nil, errOlderNode
-	}
 	key := object.ProjectHistoryKey(req.GetNamespace())
 	if req.GetDeployment() != "" {
 		key = object.DeploymentHistoryKey(req.GetNamespace(), req.GetDeployment())

@@ -122,11 +122,6 @@ func TestNothingIsPolledOrStored(t *testing.T) {
 			w.Put(&cluster.DockerProject{ObjectMeta: meta(shop, cluster.DockerProjectName), Spec: dockerproject.Spec{Phase: dockerproject.Returned}})
 			w.follow(shop, eager(app))
 		},
-		"with a node of 0.5.0": func(w *world) {
-			w.format = release.RunFormat - 1
-			w.changeLeader()
-			w.follow(shop, eager(app))
-		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			inWorld(t, func(w *world) {

@@ -25,7 +25,7 @@ type coverageTimer struct {
 func (w *worker) refreshCoverage(ctx context.Context, p *project) time.Duration {
 	h := p.History
 	busy := h.Run.Active() || h.Undo != nil || h.Trial.Active()
-	if busy || p.Invalid != "" || w.term.Format() < release.RehearsalFormat {
+	if busy || p.Invalid != "" {
 		return maxSleep
 	}
 

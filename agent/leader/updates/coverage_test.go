@@ -4,8 +4,6 @@ import (
 	"slices"
 	"testing"
 	"time"
-
-	"github.com/skein-dev/skein/agent/object/release"
 )
 
 func TestCoverageKeepsNeighborsUntilTheNextRelease(t *testing.T) {
@@ -13,13 +11,6 @@ func TestCoverageKeepsNeighborsUntilTheNextRelease(t *testing.T) {
 		want := []string{"db:5432 in project shared"}
 		w.set(func() { w.neighbors = want })
 		w.follow(shop, eager(app))
-		w.pass(time.Hour)
-		if c := w.state().Coverage; c != nil {
-			w.T.Errorf("a cluster with an older node has stored %+v", c)
-		}
-
-		w.format = release.RehearsalFormat
-		w.changeLeader()
 		w.pass(time.Minute)
 		w.set(func() { w.neighbors = nil })
 		w.pass(time.Hour)

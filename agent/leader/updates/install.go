@@ -134,9 +134,6 @@ type InstallRequest struct {
 // earlier results. It omits those that lack a platform, that only stopped services use, or that need the
 // Compose file to be converted again.
 func (c *Controller) Install(ctx context.Context, req InstallRequest) (resp *skeinv1.SubmitReleaseResponse, err error) {
-	if c.term.Format() < release.RunFormat {
-		return nil, refuse("upgrade every node first", "a node runs an older version that does not support updates")
-	}
 	if req.User == "" || req.Submitter == nil {
 		return nil, errors.New("install an update: the request has no user")
 	}

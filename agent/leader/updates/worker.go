@@ -83,9 +83,6 @@ func (w *worker) run(ctx context.Context) {
 
 // sync takes the project's next step, and returns the delay until another is due.
 func (w *worker) sync(ctx context.Context) (time.Duration, error) {
-	if w.term.Format() < release.RunFormat {
-		return errorBackoff, nil
-	}
 	p, err := w.observe(w.namespace)
 	if err != nil {
 		return 0, err

@@ -44,7 +44,6 @@ type world struct {
 	*leadertest.World
 	controller *updates.Controller
 	stop       func()
-	format     uint32
 
 	mu sync.Mutex
 	fakes
@@ -75,7 +74,7 @@ func inWorld(t *testing.T, test func(*world)) {
 	t.Helper()
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		w := &world{World: leadertest.New(t, "amd64"), format: release.RunFormat}
+		w := &world{World: leadertest.New(t, "amd64")}
 		w.fakes = fakes{tags: map[string]string{}, builds: map[string]autoupdate.Variants{}, names: map[string]string{}, result: passed}
 		w.putNode("amd64")
 		w.push(app, "app1")
@@ -89,10 +88,7 @@ func inWorld(t *testing.T, test func(*world)) {
 }
 
 func (w *world) startTerm() {
-	cfg := w.TermConfig()
-	format := w.format
-	cfg.Format = func() uint32 { return format }
-	term := controller.NewTerm(cfg, slog.New(slog.NewTextHandler(w.T.Output(), nil)))
+	term := controller.NewTerm(w.TermConfig(), slog.New(slog.NewTextHandler(w.T.Output(), nil)))
 	w.controller = updates.New(term, w, w)
 
 	ctx, cancel := context.WithCancel(w.Ctx)

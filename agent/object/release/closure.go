@@ -19,7 +19,6 @@ const (
 	// StageClosed also blocks all other traffic into and out of the project.
 	StageClosed ClosureStage = "closed"
 	// StageOutgoing is like StageClosed, but allows the look-ups and connections that the project starts.
-	// It needs RehearsalFormat.
 	StageOutgoing ClosureStage = "outgoing"
 )
 

@@ -11,7 +11,7 @@ type Inspection struct {
 	Ports map[string][]int32 `json:"ports,omitempty"`
 	Pages []Page             `json:"pages,omitempty"`
 
-	// Detailed is true if the cluster had RehearsalFormat. The following fields need that.
+	// Detailed is false in a baseline that was stored before 0.7.0, which lacks the following fields.
 	Detailed bool `json:"detailed,omitempty"`
 	// Unused has those of Ports that no client is known to use.
 	Unused map[string][]int32 `json:"unused,omitempty"`
@@ -54,7 +54,7 @@ type Page struct {
 	Service string `json:"service"`
 	Status  int    `json:"status,omitempty"` // 0 if there was no response
 
-	// The following fields need RehearsalFormat.
+	// The following fields are set if the Inspection is Detailed.
 	Port    int32       `json:"port,omitempty"` // of the container; 0 if skein's router serves the page
 	TLS     bool        `json:"tls,omitempty"`  // on Port
 	Content PageContent `json:"content,omitzero"`
@@ -92,7 +92,7 @@ type PageQuery struct {
 	// Baseline limits the requests to the pages that can show a new error. It is nil for the earlier version.
 	Baseline *Inspection
 
-	// Detailed requests the content of the pages. It needs RehearsalFormat, and the following fields need it.
+	// Detailed requests the content of the pages. The following fields need it.
 	Detailed bool
 	Open     map[string][]int32 // the present Inspection.Ports
 	Check    PageCheck

@@ -149,7 +149,6 @@ type Release struct {
 	Problem  *Problem  `json:"problem,omitempty"`
 	Verdict  Verdict   `json:"verdict,omitempty"` // of its trial, if it had one
 
-	// These fields need RehearsalFormat.
 	Remarks  []string  `json:"remarks,omitempty"`  // see Review
 	Symptoms []Symptom `json:"symptoms,omitempty"` // maintained only for the release that serves
 

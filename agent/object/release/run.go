@@ -32,7 +32,7 @@ type Run struct {
 	// NeedsSnapshot is true if no step may begin once the snapshot of the volumes has failed.
 	NeedsSnapshot bool `json:"needsSnapshot,omitempty"`
 
-	// Review is set for an update without a trial. It needs RehearsalFormat.
+	// Review is set for an update without a trial.
 	Review *Review `json:"review,omitempty"`
 
 	// Steps has the shared objects first, and then each service after its dependencies.

@@ -68,8 +68,7 @@ type Trial struct {
 	Deadline   time.Duration `json:"deadline"`         // for the start of a version
 	Claims     []string      `json:"claims,omitempty"` // that return to their snapshots
 
-	// Rehearses is true if the cluster had RehearsalFormat at the request. The other fields in this group
-	// need that.
+	// Rehearses is false in a trial that was stored before 0.7.0, which has no other field of this group.
 	Rehearses  bool      `json:"rehearses,omitempty"`
 	Overlay    *Overlay  `json:"overlay,omitempty"`
 	Unisolated bool      `json:"unisolated,omitempty"` // the new version runs once, with outgoing traffic
@@ -90,7 +89,7 @@ type Trial struct {
 	Recovery string     `json:"recovery,omitempty"` // ID of the Undo or Run that starts the earlier version
 
 	// Killed lists the earlier version's services with data that did not stop in time. It is known only
-	// if StopsChecked is true; see KillFormat.
+	// if StopsChecked is true.
 	Killed       []string `json:"killed,omitempty"`
 	StopsChecked bool     `json:"stopsChecked,omitempty"`
 

@@ -28,7 +28,7 @@ type Updates struct {
 	Current *Update `json:"current,omitempty"` // stored before it is submitted
 	Last    *Update `json:"last,omitempty"`    // the most recent one that has ended
 
-	Coverage *Coverage `json:"coverage,omitempty"` // needs RehearsalFormat
+	Coverage *Coverage `json:"coverage,omitempty"`
 
 	// Refusal is why the cluster would not accept the next update.
 	Refusal *Problem `json:"refusal,omitempty"`

@@ -14,19 +14,16 @@ import (
 
 // survey examines the running version once.
 func (p Project) survey(ctx context.Context, live []object.Object, open release.OpenPorts) (found release.Inspection, err error) {
-	var activity release.ProjectActivity
-	if p.Detailed {
-		found.Detailed = true
-		found.Check = p.Check
-		activity, err = p.activity(ctx)
-		if err != nil {
-			return found, err
-		}
+	activity, err := p.activity(ctx)
+	if err != nil {
+		return found, err
 	}
 
+	found.Detailed = true
+	found.Check = p.Check
 	found.Ports = open.TCP
 	found.Pages, err = p.pages(ctx, release.PageQuery{Detailed: found.Detailed, Open: found.Ports, Check: found.Check})
-	if err != nil || !p.Detailed {
+	if err != nil {
 		return found, err
 	}
 
@@ -53,9 +50,6 @@ func (p Project) Baseline(ctx context.Context, live, desired []object.Object) (r
 		return baseline, err
 	}
 	dropRemovedPorts(&baseline, live, desired)
-	if !p.Detailed {
-		return baseline, nil
-	}
 
 	err = p.keepStable(ctx, &baseline)
 	baseline.Unchecked = unchecked(&baseline, slices.Concat(desired, live))

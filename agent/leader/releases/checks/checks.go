@@ -31,7 +31,7 @@ type Inspector interface {
 	Ports(ctx context.Context, namespace string) (release.OpenPorts, error)
 	// Pages requests the front page of each site. It returns an error only if it cannot ask a node.
 	Pages(ctx context.Context, namespace string, query release.PageQuery) ([]release.Page, error)
-	// Activity works for open projects too. It needs release.RehearsalFormat.
+	// Activity works for open projects too.
 	Activity(ctx context.Context, namespace string) (release.ProjectActivity, error)
 }
 
@@ -41,9 +41,8 @@ type Project struct {
 	Namespace string
 
 	// These fields apply to a new baseline. Later observations follow that baseline.
-	Detailed bool // the cluster has release.RehearsalFormat
-	Check    release.PageCheck
-	Exposed  []string // SERVICE:PORT or SERVICE:PORT/udp for each entry of "expose", which no object records
+	Check   release.PageCheck
+	Exposed []string // SERVICE:PORT or SERVICE:PORT/udp for each entry of "expose", which no object records
 }
 
 // A ServiceReader returns the state of a project's services, given their open ports.

@@ -2,7 +2,6 @@ package checks
 
 import (
 	"context"
-	"errors"
 	"slices"
 	"strings"
 	"testing"
@@ -20,7 +19,7 @@ import (
 	"github.com/skein-dev/skein/agent/object/release"
 )
 
-// fakeNodes run the service web. Without activity, they are of an older release.
+// fakeNodes run the service web.
 type fakeNodes struct {
 	ports    []int32
 	page     func() release.Page
@@ -41,9 +40,6 @@ func (n fakeNodes) Pages(_ context.Context, _ string, query release.PageQuery) (
 }
 
 func (n fakeNodes) Activity(context.Context, string) (release.ProjectActivity, error) {
-	if n.activity == nil {
-		return release.ProjectActivity{}, errors.New("unimplemented")
-	}
 	return release.ProjectActivity{Services: map[string]release.ServiceActivity{"web": n.activity()}}, nil
 }
 
@@ -82,7 +78,7 @@ func TestBaseline(t *testing.T) {
 		},
 	}
 
-	got, err := Project{Inspector: nodes, Detailed: true, Exposed: []string{"web:83"}}.Baseline(t.Context(), live, desired)
+	got, err := Project{Inspector: nodes, Exposed: []string{"web:83"}}.Baseline(t.Context(), live, desired)
 	want := release.Inspection{
 		Detailed: true, Pages: []release.Page{titled("")}, Neighbors: map[string][]string{"web": {"pg:5432"}},
 		Ports: map[string][]int32{"web": {published, labeled, exposed, served, unused}}, Unused: map[string][]int32{"web": {unused}},
@@ -123,7 +119,7 @@ func TestOneFailedRequestDoesNotExemptPage(t *testing.T) {
 			activity: func() release.ServiceActivity { return release.ServiceActivity{} },
 		}
 
-		got, err := Project{Inspector: nodes, Detailed: true}.Baseline(t.Context(), nil, nil)
+		got, err := Project{Inspector: nodes}.Baseline(t.Context(), nil, nil)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -133,19 +129,6 @@ func TestOneFailedRequestDoesNotExemptPage(t *testing.T) {
 		if reason := Unresponsive(&got); (reason != "") != tt.unresponsive {
 			t.Errorf("%v: Unresponsive = %q", tt.responses, reason)
 		}
-	}
-}
-
-func TestOlderNodesGetNoNewCalls(t *testing.T) {
-	page := release.Page{Address: "shop.test/", Status: 200}
-	p := Project{Inspector: fakeNodes{ports: []int32{80, 9090}, page: func() release.Page { return page }}}
-
-	baseline, err := p.Baseline(t.Context(), nil, nil)
-	if diff := cmp.Diff(release.Inspection{Ports: map[string][]int32{"web": {80, 9090}}, Pages: []release.Page{page}}, baseline); diff != "" {
-		t.Errorf("Baseline: %v (-want +got):\n%s", err, diff)
-	}
-	if seen, err := p.Observe(t.Context(), &baseline, time.Now(), webIsUp); err != nil || seen.Activity.Partial {
-		t.Errorf("Observe = %+v, %v, want no request for the activity", seen, err)
 	}
 }
 

@@ -29,8 +29,7 @@ func contentPurpose(namespace, name string) string {
 	return "release\x00" + namespace + "\x00" + name
 }
 
-// PutSealed adds the writes of a Content to h, and returns the compressed size of data. If data needs
-// several Contents and some node could not read those, it adds nothing and returns 0.
+// PutSealed adds the writes of a Content to h, and returns the compressed size of data.
 func (c *Catalog) PutSealed(h *Copy, name string, data []byte) (size int, _ error) {
 	if c.term.Sealer == nil {
 		return 0, store.ErrNoSealer
@@ -40,10 +39,6 @@ func (c *Catalog) PutSealed(h *Copy, name string, data []byte) (size int, _ erro
 	if err != nil {
 		return 0, err
 	}
-	mayDivide := c.term.Format() >= release.RunFormat
-	if len(compressed) > release.MaxContent && !mayDivide {
-		return 0, nil
-	}
 
 	sealed, err := c.term.Sealer.Seal(compressed, contentPurpose(h.Namespace, name))
 	if err != nil {
@@ -51,7 +46,7 @@ func (c *Catalog) PutSealed(h *Copy, name string, data []byte) (size int, _ erro
 	}
 
 	content := c.newContent(h, name, sealed)
-	if len(sealed) > maxInline && mayDivide {
+	if len(sealed) > maxInline {
 		content.Sealed = nil
 		for piece := range slices.Chunk(sealed, release.MaxContent) {
 			part := c.newContent(h, partPrefix+c.term.UID(), piece)

@@ -25,7 +25,6 @@ import (
 func (c *Cluster) Trial(h *release.History) (trial.Observed, error) {
 	rows := c.term.Store
 	seen := trial.Observed{Now: c.term.Now(), NewID: c.term.UID(), Generation: c.Generation()}
-	seen.ReportsKills = c.term.Format() >= release.KillFormat
 	seen.HasSnapshot = !object.DataKeptUntil(rows, h.Namespace, &release.Data{Claims: trial.Data(h)}).IsZero()
 	if h.Trial.Overlay != nil && len(trial.Data(h)) == 0 {
 		seen.HasSnapshot = true

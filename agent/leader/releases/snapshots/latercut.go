@@ -65,7 +65,7 @@ func (c *Controller) mayHaveWritten(project *history.Copy) (bool, error) {
 func (c *Controller) extendToProject(h *history.Copy, r *release.Release) (bool, error) {
 	begun := c.timers.Measures(h.Key(), r.Data.Request)
 	alone := len(c.term.Store.List(release.KindHistory, h.Namespace, release.IndexSnapshot)) == 1
-	if begun || !alone || c.term.Format() < release.RunFormat {
+	if begun || !alone {
 		return false, nil
 	}
 

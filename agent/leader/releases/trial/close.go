@@ -48,7 +48,7 @@ func (p *planner) pause(exam Result) {
 	p.t.Baseline = exam.Baseline
 	p.t.Exited = exam.Exited // a service may have finished since the request
 	p.t.Term = p.seen.Term
-	p.t.StopsChecked = p.seen.ReportsKills
+	p.t.StopsChecked = true
 	p.t.Paused = p.seen.Now.UTC()
 	p.h.Run.Stopped = true
 }

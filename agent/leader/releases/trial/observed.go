@@ -63,10 +63,9 @@ type Observed struct {
 	Results map[Task]Result // of the present phase
 	NewID   string          // for the Undo or the Run that starts the earlier version, or for a snapshot
 
-	Term         string // see release.Trial
-	Generation   uint64 // see release.Trial
-	OnlyNode     string // empty if the cluster has several
-	ReportsKills bool   // see release.KillFormat
+	Term       string // see release.Trial
+	Generation uint64 // see release.Trial
+	OnlyNode   string // empty if the cluster has several
 
 	Disturbance   string   // how a node of the project has failed
 	FillingDisk   string   // describes a disk that is about to drop the snapshot

@@ -64,7 +64,7 @@ func (c *Client) FileWrite(namespace string, to *skeinv1.LocalFiles, backward bo
 
 // missingFiles returns the paths of a version that cannot be written.
 func (c *Client) missingFiles(ctx context.Context, namespace string, to *skeinv1.LocalFiles) ([]string, error) {
-	if c.cfg.Files == nil || c.term.Format() < release.RunFormat {
+	if c.cfg.Files == nil {
 		return []string{"."}, nil
 	}
 
@@ -81,7 +81,7 @@ func (c *Client) missingFiles(ctx context.Context, namespace string, to *skeinv1
 // verifyFiles makes missingFiles account for damaged versions. A write that found the damage could
 // neither continue nor return.
 func (c *Client) verifyFiles(ctx context.Context, namespace string, to *skeinv1.LocalFiles) error {
-	if c.cfg.Files == nil || c.term.Format() < release.RunFormat {
+	if c.cfg.Files == nil {
 		return nil
 	}
 
