@@ -59,8 +59,6 @@ func (f *fake) InspectImage(_ context.Context, req *skeinv1.InspectImageRequest)
 	switch {
 	case strings.HasPrefix(ref, "missing"):
 		return nil, apiError(connect.CodeNotFound, clierr.ExitFailed, "", "image %s: image or tag not found", ref)
-	case strings.HasPrefix(ref, "oldcluster"):
-		return nil, apiError(connect.CodeUnimplemented, clierr.ExitFailed, "", "unimplemented")
 	case strings.HasSuffix(ref, ":moving") && req.GetPullPolicy() == skeinv1.PullPolicy_PULL_POLICY_ALWAYS:
 		ref += " moved"
 	}

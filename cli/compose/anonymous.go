@@ -78,9 +78,6 @@ func (p *pod) anonymousVolume(m volumeMount) string {
 		p.setOptions(volume, options)
 		return volume
 	}
-	if p.c.oldCluster && options.PerReplica && m.owner.GetScale() > 1 {
-		p.c.warn(m.at, "the replicas share the anonymous volume at %s until all nodes are upgraded", m.Target)
-	}
 	want := claimSpec{Claim: Claim{Source: source, At: m.at}, annotations: object{mountopts.AnnotationReserve: smallReservation}}
 	claim, _ := p.c.addClaim(want)
 	if m.fromImage && !m.inherited {

@@ -57,9 +57,6 @@ func (c *converter) planBuilds() {
 		} else {
 			c.out.Builds = append(c.out.Builds, Note{At: build.At, Text: image, Hint: "add --build"})
 		}
-		if c.oldCluster {
-			c.warn(build.At, `until all nodes are upgraded, run "skein restart %s" to use a rebuilt image`, name)
-		}
 	}
 }
 

@@ -1,10 +1,6 @@
 package compose
 
-import (
-	"context"
-	"strings"
-	"testing"
-)
+import "testing"
 
 func TestBuildPlatform(t *testing.T) {
 	t.Parallel()
@@ -53,15 +49,4 @@ func TestSettings(t *testing.T) {
 		{"logging: {options: {max-size: big}}", path, "", `stdin:4: logging.options: max-size "big" or max-file "1" is not valid`},
 		{"cpuset: all", path, "", `stdin:4: cpuset: "all" is not a list of CPUs`},
 	})
-}
-
-func TestSettingsIgnoredOnOldCluster(t *testing.T) {
-	t.Parallel()
-	got := convertToText(t, Options{
-		Files: []string{Stdin}, Texts: map[string][]byte{Stdin: []byte("services:\n  web:\n    image: web\n    pids_limit: 50\n")}, Name: "shop",
-		Inspect: func(context.Context, []ImageRequest) (map[string]*Image, error) { return nil, ErrOldCluster },
-	})
-	if !strings.Contains(got, "warning: stdin:4: pids_limit is ignored") || strings.Contains(got, settingsAnnotation) {
-		t.Errorf("want a warning and no annotation, got:\n%s", got)
-	}
 }

@@ -68,8 +68,8 @@ func IsVolumeOf(source, namespace, name string) bool {
 // claimSize is the size of a claim if the file specifies none.
 const claimSize = "10Gi"
 
-// smallReservation is the disk space that a leader before release 0.7.0 reserves for an anonymous
-// volume or a single file.
+// smallReservation is the value of mountopts.AnnotationReserve on the claim of an anonymous volume or
+// a single file. No leader reads it, but removing it would change stored claims and Pod templates.
 const smallReservation = "64Mi"
 
 // defaultSizeAnnotation marks a claim that requests claimSize because the file specifies no size.
@@ -83,9 +83,6 @@ type Stored struct {
 	Claims []StoredClaim
 	Uses   []ClaimUse // needed only if a claim lacks SourceAnnotation
 	Scaled []string   // Deployments that are scaled up and give each replica its own host name
-
-	// VolumeKinds is true if the cluster accepts mirroredAnnotation and thinAnnotation.
-	VolumeKinds bool
 
 	Placement *inplace.Placement // nil unless the project is in place
 

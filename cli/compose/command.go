@@ -28,7 +28,7 @@ func (p *pod) command(s types.ServiceConfig, container object) {
 	switch {
 	case len(command) > 0:
 		container["command"] = literals(command)
-	case image == nil && !blank && !p.c.oldCluster:
+	case image == nil && !blank:
 		p.c.warn(p.at(s, "entrypoint"), "entrypoint cannot be cleared: the image's default command is unknown because the image was not inspected")
 	default:
 		p.c.refuse(p.at(s, "entrypoint"), "add a command", "the entrypoint is empty and there is no command")

@@ -26,7 +26,6 @@ type converter struct {
 	out        *Manifest
 	refused    []Note
 	images     map[string]*Image // by service name; use converter.image
-	oldCluster bool              // some nodes support only stored format 11 or older
 	claims     claimSet
 	mounted    map[string]string // path of the mounted file that each object holds, by KIND/NAME
 	objects    map[string]bool   // other objects already added, as KIND/NAME

@@ -18,9 +18,7 @@ const discoveryKey = "discovery"
 type Discovery struct {
 	Granted bool // its namespace may mount a socket
 	Listed  bool // some socket lists it
-
-	Unsupported bool // some nodes run a release without discovery sockets
-	Preview     bool
+	Preview bool
 	// FindProxies is called only for a project with labels for a proxy. It may be nil.
 	FindProxies func() Proxies
 }
@@ -214,8 +212,6 @@ func (c *converter) checkDiscoveryKey() {
 	case !on:
 	case len(c.out.SocketUsers) == 0:
 		c.warn(at, "%s.%s has no effect, because no service mounts /var/run/docker.sock; it belongs in the file of the proxy", extensionKey, discoveryKey)
-	case c.discovery.Unsupported:
-		c.refuse(at, `upgrade all nodes; "skein get nodes -o wide" shows their versions`, "some nodes run an older release, which has no discovery socket")
 	}
 }
 
@@ -225,7 +221,7 @@ func (c *converter) hasSocket() bool {
 
 // proxies returns the zero value without a cluster.
 func (c *converter) proxies() Proxies {
-	if c.discovery.FindProxies == nil || c.discovery.Unsupported {
+	if c.discovery.FindProxies == nil {
 		return Proxies{}
 	}
 	return c.discovery.FindProxies()

@@ -57,7 +57,6 @@ func TestDiscoveryWarnings(t *testing.T) {
 		"grant":           {file: proxyFile, cluster: Discovery{Granted: true}, socket: true},
 		"turned off":      {file: "x-skein: {discovery: false}\n" + proxyFile, cluster: Discovery{Granted: true}},
 		"invalid key":     {file: "x-skein: {discovery: please}\n" + proxyFile, want: []string{"set it to true or false", "is not mounted"}},
-		"older nodes":     {file: discoveryYes + proxyFile, cluster: Discovery{Unsupported: true}, want: []string{"has no discovery socket"}},
 		"containerd":      {file: strings.ReplaceAll(proxyFile, "/var/run/docker.sock", "/run/containerd/containerd.sock"), cluster: Discovery{Granted: true}, want: []string{"is not mounted"}},
 		"needs more":      {file: watchtower, want: []string{"Watchtower needs to start and stop containers"}},
 		"still needs":     {file: discoveryYes + watchtower, socket: true, want: []string{"(Watchtower) needs to start and stop containers"}},

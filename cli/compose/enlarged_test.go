@@ -12,7 +12,7 @@ func TestClaimWithoutASizeStaysEnlarged(t *testing.T) {
 	t.Parallel()
 	stored := func(context.Context, string) (*Stored, error) {
 		claim := StoredClaim{Name: "data", Annotations: map[string]string{SourceAnnotation: "volume:data"}, Enlarged: "19Gi"}
-		return &Stored{Claims: []StoredClaim{claim}, VolumeKinds: true}, nil
+		return &Stored{Claims: []StoredClaim{claim}}, nil
 	}
 
 	for volume, want := range map[string]string{"{}": "19Gi", "{x-skein: {size: 30Gi}}": "30Gi"} {

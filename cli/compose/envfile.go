@@ -175,11 +175,7 @@ const unsetEnvAnnotation = "compose.skein.dev/unset-env."
 func (p *pod) unsetEnvironment(s types.ServiceConfig) {
 	var names []string
 	for _, name := range sortedKeys(s.Environment) {
-		switch {
-		case s.Environment[name] != nil:
-		case p.c.oldCluster:
-			p.c.warn(p.at(s, "environment", name), "the variable %s cannot be unset until all nodes are upgraded; any value set by the image still applies", name)
-		default:
+		if s.Environment[name] == nil {
 			names = append(names, name)
 		}
 	}

@@ -129,7 +129,6 @@ func (c *converter) withPrivateValues(ctx context.Context, newConverter func() *
 		}
 		next := newConverter()
 		next.images = c.images
-		next.oldCluster = c.oldCluster
 		next.convert()
 		next.out.Warnings = c.out.Warnings
 		return next

@@ -362,7 +362,7 @@ func (p *pod) fileObject(s types.ServiceConfig, ref types.FileReferenceConfig, d
 		p.c.warn(p.at(s, kind.section), "%s: uid and gid must be numeric; the file will be owned by root", ref.Source)
 	}
 	volume := objectName(kind.volume + "-" + name)
-	explicit := ref.UID+ref.GID != "" && uidOK && gidOK && !p.c.oldCluster
+	explicit := ref.UID+ref.GID != "" && uidOK && gidOK
 	if explicit { // a volume has one owner, so use a separate volume for each
 		volume = uniqueName(volume, fmt.Sprint(name, ":", file.uid, ":", file.gid))
 	}

@@ -121,9 +121,6 @@ func (p *pod) addIfInit(s types.ServiceConfig, container object) bool {
 			startup["failureThreshold"] = 1_000_000 // never restart the container for starting slowly
 			container["startupProbe"] = startup
 			container["restartPolicy"] = "Always"
-		case condition == types.ServiceConditionHealthy && p.c.oldCluster:
-			p.c.refuse(p.at(other, "depends_on", s.Name), "add a healthcheck for that service to the Compose file", "%s waits until %s is healthy, but that service has no healthcheck", other.Name, s.Name)
-			return false
 		case condition == types.ServiceConditionCompletedSuccessfully && s.Name != p.group[0].Name:
 			delete(container, "readinessProbe")
 			delete(container, "lifecycle")

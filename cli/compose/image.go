@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"encoding/json"
-	"errors"
 	"slices"
 	"strings"
 	"time"
@@ -59,12 +58,8 @@ func (e *InspectError) Error() string { return e.Err.Error() }
 
 func (e *InspectError) Unwrap() error { return e.Err }
 
-// ErrOldCluster is returned by an Inspector if some nodes run a build that cannot inspect images.
-// The project is then converted to objects that those nodes support.
-var ErrOldCluster = errors.New("the cluster cannot inspect images")
-
 // image returns the image of a service. It returns nil if the image is unknown because there is no
-// cluster, the cluster is too old, or this is the first pass of Convert. Callers must not refuse a
+// cluster, or this is the first pass of Convert. Callers must not refuse a
 // file just because an image is unknown.
 //
 // The result has only the digest, the volumes and the given fields. An update may change the others.
@@ -120,17 +115,11 @@ func (c *converter) withImages(ctx context.Context, options Options, newConverte
 		requests = slices.DeleteFunc(requests, func(r ImageRequest) bool { return !slices.Contains(needed, c.out.owners[r.Service]) })
 	}
 	images, err := options.Inspect(ctx, requests)
-	old := errors.Is(err, ErrOldCluster)
-	if err != nil && !old {
+	if err != nil {
 		return nil, err
 	}
 	next := newConverter()
 	next.images = images
-	next.oldCluster = old
-	if old {
-		next.warn("", "some nodes run an older build, so VOLUME and HEALTHCHECK in images are ignored and tag "+
-			"updates are not detected; upgrade all nodes and apply again")
-	}
 	next.convert()
 	return next, nil
 }

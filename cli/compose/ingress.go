@@ -177,11 +177,7 @@ func isHost(host string) bool { return hostAliasName().MatchString(strings.TrimP
 
 // ingress adds the Ingress for a route of s, which runs in the Pod of owner.
 func (c *converter) ingress(owner, s types.ServiceConfig, r route) {
-	switch {
-	case c.oldCluster:
-		c.refuse(r.at, "upgrade all nodes, or publish a port instead", "some nodes run an older build that cannot route host names")
-		return
-	case owner.NetworkMode == "host" || owner.NetworkMode == "none":
+	if owner.NetworkMode == "host" || owner.NetworkMode == "none" {
 		c.refuse(r.at, "remove network_mode", "a service with network_mode: %s cannot have a host name", owner.NetworkMode)
 		return
 	}

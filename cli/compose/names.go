@@ -93,15 +93,8 @@ func (c *converter) expose(p *pod) {
 	spec := object{}
 	own := c.serviceName(p.app, "")
 	put(annotations, extraNamesAnnotation, strings.Join(slices.DeleteFunc(c.allNames(s), func(name string) bool { return name == own }), ","))
-	if c.oldCluster {
-		c.warn("", "some nodes run an older build, so a service's address changes when it restarts and all of "+
-			"its names resolve on all networks; upgrade all nodes and apply again")
-		spec["clusterIP"] = "None"
-		put(spec, "publishNotReadyAddresses", s.GetScale() <= 1 && p.isProbed())
-	} else {
-		c.annotateNames(s, annotations)
-		c.publishIPv6(p, annotations)
-	}
+	c.annotateNames(s, annotations)
+	c.publishIPv6(p, annotations)
 	c.putService(p.at(s), "", p, annotations, spec)
 	c.publish(p)
 }
@@ -158,7 +151,7 @@ func (c *converter) allNames(s types.ServiceConfig) []string {
 
 // resolvesNetworks reports whether the node's DNS server resolves names for the Pod per Compose
 // network, as Docker's DNS server does.
-func (p *pod) resolvesNetworks() bool { return !p.c.oldCluster && p.group[0].NetworkMode != "host" }
+func (p *pod) resolvesNetworks() bool { return p.group[0].NetworkMode != "host" }
 
 // network sets the Pod's host name, networks and name resolution.
 func (p *pod) network(spec object) {
@@ -197,16 +190,10 @@ func (p *pod) hostname(s types.ServiceConfig, spec object) {
 		p.c.refuse(p.at(s, "hostname"), "", "hostname is longer than %d characters", maxHostname)
 	case objectName(name) == name && s.NetworkMode != "host":
 		spec["hostname"] = name
-	case p.c.oldCluster:
-		p.c.warn(p.at(s, "hostname"), "hostname is ignored until all nodes are upgraded")
 	default:
 		p.annotations[hostnameAnnotation] = name
 	}
-	if !p.c.oldCluster {
-		put(p.annotations, domainnameAnnotation, s.DomainName)
-	} else if s.DomainName != "" {
-		p.c.warn(p.at(s, "domainname"), "domainname is ignored until all nodes are upgraded")
-	}
+	put(p.annotations, domainnameAnnotation, s.DomainName)
 }
 
 // dns converts dns, dns_search and dns_opt.
@@ -227,8 +214,6 @@ func (p *pod) dns(s types.ServiceConfig, spec object) {
 		if !slices.ContainsFunc(s.DNSOpts, func(option string) bool { return strings.HasPrefix(option, "ndots:") }) {
 			options = append(options, object{"name": "ndots", "value": "1"})
 		}
-	case p.c.oldCluster && len(servers) > 0:
-		p.c.warn(p.at(s, "dns"), "dns: until all nodes are upgraded, these servers are only a fallback for the node's DNS servers")
 	}
 	for _, option := range s.DNSOpts {
 		name, value, _ := strings.Cut(option, ":")
@@ -256,7 +241,7 @@ func (p *pod) links(s types.ServiceConfig) map[string]string {
 	switch {
 	case len(s.ExternalLinks) == 0:
 	case !p.resolvesNetworks():
-		p.c.refuse(at, "configure the application to connect to SERVICE.PROJECT instead", "external_links is not supported with network_mode: host, or while some nodes run an older build")
+		p.c.refuse(at, "configure the application to connect to SERVICE.PROJECT instead", "external_links is not supported with network_mode: host")
 	case !slices.ContainsFunc(p.c.attachedNetworks(s), p.c.isShared):
 		p.c.warn(at, "external_links: the linked container must be a service in this cluster, on an external network that %s also joins", s.Name)
 	}

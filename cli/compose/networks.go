@@ -155,12 +155,8 @@ func (c *converter) checkNetworks() {
 		c.checkIPAM(key)
 		c.warnUnsealed(key)
 
-		at := c.sources.at("networks", key)
-		switch {
-		case !bool(c.project.Networks[key].External), c.dockerNetwork(key) != nil:
-		case c.oldCluster:
-			c.warn(at, "use NAME.PROJECT to reach services of other projects on the network %s", key)
-		default:
+		if bool(c.project.Networks[key].External) && c.dockerNetwork(key) == nil {
+			at := c.sources.at("networks", key)
 			c.warn(at, "the external network %s only connects projects in this cluster; it is not a host or Docker network", c.networkName(key))
 		}
 	}
@@ -194,8 +190,6 @@ func (c *converter) checkFixedAddress(s types.ServiceConfig, key string, owners 
 	switch {
 	case err != nil || !addr.Is4() || !addr.IsGlobalUnicast():
 		c.refuse(at, "", "ipv4_address: %s is not a unicast IPv4 address", quote(text))
-	case c.oldCluster:
-		c.warn(at, "ipv4_address is ignored until all nodes are upgraded")
 	case taken && other != s.Name:
 		c.refuse(at, "", "ipv4_address: %s is already the address of %s", addr, other)
 	case hasSubnet && addr == gateway:

@@ -275,9 +275,9 @@ func (p *protection) annotateKind(claim *claimSpec, stored *StoredClaim) {
 	case stored != nil:
 		set = stored.Annotations[key] == value
 	case p.c.claims.connected:
-		set = p.c.claims.stored.VolumeKinds
+		set = true
 	default:
-		// The output may be applied to any release, so it has only what the file's meaning depends on.
+		// The output may be applied to existing claims, so it has only what the file's meaning depends on.
 		set = key == mirroredAnnotation
 	}
 	if set {

@@ -82,14 +82,14 @@ func TestKindIsChosenOnlyForNewClaims(t *testing.T) {
 		thin      = "skein.dev/thin=true"
 		directory = "skein.dev/mirrored=false"
 	)
-	current := Stored{VolumeKinds: true}
-	deleted := Stored{VolumeKinds: true, Claims: []StoredClaim{{Name: "data", Deleted: true}}}
+	current := Stored{}
+	deleted := Stored{Claims: []StoredClaim{{Name: "data", Deleted: true}}}
 	existing := func(annotation string) Stored {
 		annotations := map[string]string{SourceAnnotation: "volume:data"}
 		if key, value, ok := strings.Cut(annotation, "="); ok {
 			annotations[key] = value
 		}
-		return Stored{VolumeKinds: true, Claims: []StoredClaim{{Name: "data", Annotations: annotations}}}
+		return Stored{Claims: []StoredClaim{{Name: "data", Annotations: annotations}}}
 	}
 
 	for name, tt := range map[string]struct {
@@ -103,8 +103,6 @@ func TestKindIsChosenOnlyForNewClaims(t *testing.T) {
 		"with a driver's size":   {"{driver_opts: {size: 5G}, x-skein: {mirrored: true}}", current, ""},
 		"not mirrored":           {"{x-skein: {mirrored: false}}", current, directory},
 		"deleted claim":          {"{x-skein: {mirrored: false}}", deleted, directory},
-		"mirrored on 0.4.0":      {"{x-skein: {mirrored: true}}", Stored{}, ""},
-		"not mirrored on 0.4.0":  {"{x-skein: {mirrored: false}}", Stored{}, ""},
 		"older mirror":           {"{x-skein: {mirrored: true}}", existing(""), ""},
 		"older directory":        {"{x-skein: {mirrored: false}}", existing(""), ""},
 		"second apply, thin":     {"{x-skein: {mirrored: true}}", existing(thin), thin},
@@ -140,7 +138,7 @@ func TestEveryMountWithDataGetsTheDefaultClass(t *testing.T) {
 	m, err := convertStored(t, `services:
   app: {image: keeps, volumes: [data:/data, /scratch, ./uploads:/uploads, ./state.json:/state.json]}
 volumes: {data: }
-`, Stored{VolumeKinds: true}, "uploads/photo", "state.json")
+`, Stored{}, "uploads/photo", "state.json")
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -102,12 +102,6 @@ func (p *pod) restart(s types.ServiceConfig) {
 	if policy.condition == "always" || p.c.runsOnce(p.group[0]) {
 		return
 	}
-	if p.c.oldCluster {
-		if policy.condition != "" {
-			p.c.warn(p.at(s, policy.key...), "%s is restarted whenever it exits, because some nodes run an older build", s.Name)
-		}
-		return
-	}
 	// If a service has no restart policy, skein restarts it after a crash. Docker's default is
 	// "no".
 	value := "on-failure"

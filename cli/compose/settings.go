@@ -20,37 +20,31 @@ var cpuList = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`
 // settings annotates the Pod with the settings of a service's container.
 func (p *pod) settings(s types.ServiceConfig) {
 	var pairs []string
-	set := func(name string, value any, path ...string) {
-		if p.c.oldCluster {
-			p.c.warn(p.at(s, path...), "%s is ignored until all nodes are upgraded", strings.Join(path, "."))
-			return
-		}
-		pairs = append(pairs, fmt.Sprint(name, "=", value))
-	}
+	set := func(name string, value any) { pairs = append(pairs, fmt.Sprint(name, "=", value)) }
 	if s.PidsLimit > 0 {
-		set("pids", s.PidsLimit, "pids_limit")
+		set("pids", s.PidsLimit)
 	} else if s.Deploy != nil && s.Deploy.Resources.Limits != nil && s.Deploy.Resources.Limits.Pids > 0 {
-		set("pids", s.Deploy.Resources.Limits.Pids, "deploy", "resources", "limits", "pids")
+		set("pids", s.Deploy.Resources.Limits.Pids)
 	}
 	if cpuList().MatchString(s.CPUSet) {
-		set("cpuset", s.CPUSet, "cpuset")
+		set("cpuset", s.CPUSet)
 	} else if s.CPUSet != "" {
 		p.c.refuse(p.at(s, "cpuset"), "use a list such as 0-2,5", "cpuset: %s is not a list of CPUs", quote(s.CPUSet))
 	}
 	if s.OomScoreAdj != 0 {
-		set("oom-score-adj", s.OomScoreAdj, "oom_score_adj")
-	} else if p.c.raisesOOMScore() && !p.c.oldCluster {
+		set("oom-score-adj", s.OomScoreAdj)
+	} else if p.c.raisesOOMScore() {
 		set("oom-score-adj", 0)
 	}
 	if s.Umask != nil && *s.Umask != 0o022 {
-		set("umask", fmt.Sprintf("%03o", *s.Umask), "umask")
+		set("umask", fmt.Sprintf("%03o", *s.Umask))
 	}
 	if size := p.logBytes(s); size > 0 {
-		set("log-bytes", size, "logging", "options")
+		set("log-bytes", size)
 	}
 	for _, group := range s.GroupAdd {
 		if _, err := strconv.Atoi(group); err != nil {
-			set("group", group, "group_add")
+			set("group", group)
 		}
 	}
 	put(p.annotations, settingsAnnotation+objectName(s.Name), strings.Join(pairs, " "))

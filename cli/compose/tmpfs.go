@@ -59,7 +59,7 @@ func (p *pod) tmpfsLine(s types.ServiceConfig, i int) object {
 			p.c.warn(at, "tmpfs: the option %s is ignored", option)
 		}
 	}
-	mount["name"] = p.tmpfs(s.Name+"-tmpfs-"+strconv.Itoa(i), size, options, at)
+	mount["name"] = p.tmpfs(s.Name+"-tmpfs-"+strconv.Itoa(i), size, options)
 	return mount
 }
 
@@ -74,15 +74,12 @@ func (p *pod) tmpfsMount(m volumeMount) object {
 		}
 	}
 	mount := m.object()
-	mount["name"] = p.tmpfs(m.owner.Name+"-tmpfs-"+m.Target, size, options, m.at)
+	mount["name"] = p.tmpfs(m.owner.Name+"-tmpfs-"+m.Target, size, options)
 	return mount
 }
 
 // tmpfs adds a volume that is a fresh tmpfs each time the container starts, and returns its name.
-func (p *pod) tmpfs(name, size string, options mountopts.Options, at string) string {
-	if p.c.oldCluster && (options.Mode != nil || options.UID != nil || options.GID != nil) {
-		p.c.warn(at, "tmpfs: mode, uid and gid are ignored until all nodes are upgraded")
-	}
+func (p *pod) tmpfs(name, size string, options mountopts.Options) string {
 	volume := objectName(name)
 	if _, taken := p.volumes[volume]; taken {
 		volume = uniqueName(name, name)

@@ -278,7 +278,7 @@ func (p *pod) claimVolume(claim string, m volumeMount, options mountopts.Options
 
 // setOptions adds options to a volume of the Pod.
 func (p *pod) setOptions(volume string, options mountopts.Options) {
-	if p.c.oldCluster || options.String() == "" {
+	if options.String() == "" {
 		return
 	}
 	text, _ := p.annotations[mountopts.Annotation].(string)
@@ -313,9 +313,6 @@ func (p *pod) device(s types.ServiceConfig, i int) object {
 	if device.Source != "/dev/net/tun" && device.Source != "/dev/fuse" {
 		p.c.recordNodePath(p, at, device.Source)
 		p.setOptions(name, mountopts.Options{Device: true})
-		if p.c.oldCluster {
-			p.c.warn(at, "devices: %s must be a character device until all nodes are upgraded", device.Source)
-		}
 	}
 	return mount
 }

@@ -80,10 +80,6 @@ func collectImages(opt *options.Options, lookups []*imageLookup) (map[string]*co
 		first := l.users[0]
 		switch code := connect.CodeOf(l.err); {
 		case l.err == nil:
-		case code == connect.CodeUnimplemented && opt.Pull:
-			return nil, clierr.Failed("upgrade all nodes", "--pull is not supported while some nodes run an older version")
-		case code == connect.CodeUnimplemented:
-			return nil, compose.ErrOldCluster
 		case code == connect.CodeNotFound, code == connect.CodeFailedPrecondition, code == connect.CodeInvalidArgument:
 			hint := "check the name and the nodes' registry credentials, or upload the image with \"skein image push " + textutil.ShellQuote(first.Reference) + "\""
 			reported := clierr.From(l.err)

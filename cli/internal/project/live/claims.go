@@ -69,14 +69,13 @@ func StoredFunc(opt *options.Options) compose.StoredFunc {
 }
 
 func readStored(ctx context.Context, cluster *client.Cluster, version *skeinv1.VersionResponse, namespace string, claims []Claim) (_ *compose.Stored, err error) {
-	stored := &compose.Stored{VolumeKinds: version.GetVolumeKinds()}
+	stored := &compose.Stored{}
 	if stored.Placement, err = PlacementOf(ctx, cluster, version, namespace); err != nil {
 		return nil, err
 	}
 	if stored.Discovery, err = proxies.Read(ctx, cluster, namespace); err != nil {
 		return nil, err
 	}
-	stored.Discovery.Unsupported = !version.GetRehearses() // both came with the same stored format
 	if stored.Scaled, err = scaledServices(ctx, cluster, namespace); err != nil {
 		return nil, err
 	}

@@ -230,7 +230,7 @@ func (s *server) plan(t *testing.T) *Plan {
 		options.Discovery.Granted = true
 		options.Inspect = inspectImages
 		options.Stored = func(context.Context, string) (*compose.Stored, error) {
-			return &compose.Stored{VolumeKinds: true, Network: &s.storedNetwork}, nil
+			return &compose.Stored{Network: &s.storedNetwork}, nil
 		}
 		c := &Candidate{Source: source, Description: d, Existing: s.existing[source.Name], StoredNetwork: s.storedNetwork}
 		options.Moved = s.MovedNetwork(c)
