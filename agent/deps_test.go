@@ -179,14 +179,13 @@ var leaderImports = map[string][]string{
 	"updates":               append(belowInReleases(""), "releases", "updates/plan"),
 	"updates/plan":          {},
 	"volume/binding":        {"cache", "controller"},
-	"volume/replica":        {"cache", "controller", "disruption", "workload"},
 	"volume/names":          nil,
 	"volume/restore":        {"cache", "controller"},
 	"volume/size":           {"cache", "controller"},
 	"workload":              {"cache", "controller"},
 	"disruption":            {"cache", "controller", "workload"},
 	"preemption":            {"cache", "controller", "workload", "disruption"},
-	"failover":              {"cache", "controller", "workload", "disruption", "preemption", "volume/replica"},
+	"failover":              append(belowInReplica("assign"), "preemption"),
 	"rebalance":             {"cache", "controller", "workload", "disruption"},
 	"failover/failovertest": nil,
 	"gc":                    {"cache", "controller", "workload"},
@@ -197,6 +196,42 @@ var leaderImports = map[string][]string{
 	"workload/job":          {"cache", "controller", "workload", "disruption"},
 	"workload/daemonset":    {"cache", "controller", "workload", "disruption"},
 	"workload/replicaset":   {"cache", "controller", "workload", "disruption"},
+
+	"volume/replica":              belowInReplica(""),
+	"volume/replica/model":        belowInReplica("model"),
+	"volume/replica/refuse":       belowInReplica("refuse"),
+	"volume/replica/reports":      belowInReplica("reports"),
+	"volume/replica/view":         belowInReplica("view"),
+	"volume/replica/txn":          belowInReplica("txn"),
+	"volume/replica/pods":         belowInReplica("pods"),
+	"volume/replica/targets":      belowInReplica("targets"),
+	"volume/replica/placement":    belowInReplica("placement"),
+	"volume/replica/capacity":     belowInReplica("capacity"),
+	"volume/replica/failoverplan": belowInReplica("failoverplan"),
+	"volume/replica/mirrors":      belowInReplica("mirrors"),
+	"volume/replica/snapshots":    belowInReplica("snapshots"),
+	"volume/replica/moves":        belowInReplica("moves"),
+	"volume/replica/conversion":   belowInReplica("conversion"),
+	"volume/replica/reverts":      belowInReplica("reverts"),
+	"volume/replica/failover":     belowInReplica("failover"),
+	"volume/replica/inventory":    belowInReplica("inventory"),
+	"volume/replica/forecast":     belowInReplica("forecast"),
+	"volume/replica/assign":       belowInReplica("assign"),
+}
+
+// belowInReplica returns the packages that come before one in agent/leader/volume/replica, or all of them.
+func belowInReplica(name string) []string {
+	const layers = "model refuse reports view txn pods targets placement capacity failoverplan mirrors " +
+		"snapshots moves conversion reverts failover inventory forecast assign"
+
+	below := []string{"cache", "controller", "disruption", "workload"}
+	for layer := range strings.FieldsSeq(layers) {
+		if layer == name {
+			break
+		}
+		below = append(below, "volume/replica/"+layer)
+	}
+	return below
 }
 
 // belowInReleases returns the packages that come before one in agent/leader/releases, or all of them.

@@ -15,7 +15,8 @@ import (
 	"github.com/skein-dev/skein/agent/api/backend"
 	"github.com/skein-dev/skein/agent/cluster"
 	"github.com/skein-dev/skein/agent/cluster/gossip"
-	"github.com/skein-dev/skein/agent/leader/volume/replica"
+	"github.com/skein-dev/skein/agent/leader/volume/replica/failover"
+	"github.com/skein-dev/skein/agent/leader/volume/replica/reports"
 	"github.com/skein-dev/skein/agent/leader/volume/restore"
 	"github.com/skein-dev/skein/agent/node"
 	"github.com/skein-dev/skein/agent/object/storage"
@@ -78,7 +79,7 @@ func (a *Agent) reportReplicas(ctx context.Context, copies []*skeinv1.CopyReport
 type volumeReplicas struct{ agent *Agent }
 
 func (v volumeReplicas) RecordReports(ctx context.Context, node string, copies []*skeinv1.CopyReport) error {
-	return v.agent.leader.ReportVolumes(ctx, node, replica.ReportsOf(copies))
+	return v.agent.leader.ReportVolumes(ctx, node, reports.ReportsOf(copies))
 }
 
 func (v volumeReplicas) Receive(ctx context.Context, from, id string, generation int64, images map[string]string, conn io.ReadWriteCloser) error {
@@ -110,7 +111,7 @@ func (v volumeReplicas) ConvertVolume(ctx context.Context, claim state.Key, to s
 }
 
 func (v volumeReplicas) FailoverVolume(ctx context.Context, claim state.Key, req *skeinv1.FailoverVolumeRequest) (string, error) {
-	consent := replica.ConsentOf(req)
+	consent := failover.ConsentOf(req)
 	if node := req.GetRemains(); node != "" {
 		return v.agent.leader.FailoverRemains(ctx, claim, node, consent)
 	}
@@ -118,7 +119,7 @@ func (v volumeReplicas) FailoverVolume(ctx context.Context, claim state.Key, req
 }
 
 func (v volumeReplicas) PlaceVolumes(_ context.Context, node string, req *skeinv1.PlaceVolumesRequest) (map[string]int64, error) {
-	return v.agent.leader.PlaceVolumes(node, replica.PlacesOf(req))
+	return v.agent.leader.PlaceVolumes(node, reports.PlacesOf(req))
 }
 
 // reportDisk reports the volumes on this node's disk to the leader.

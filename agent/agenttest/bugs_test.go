@@ -136,7 +136,7 @@ var bugs = []bug{
 		"agent/node/volume.go", "New: bound.New && !core.StartedWith(pod, claim)", "New: BUG || bound.New && !core.StartedWith(pod, claim)",
 	}}},
 	{name: "a move completes before the last Pod's writes are sent", edits: []edit{{
-		"agent/leader/volume/replica/movestate.go", "	final := ", "	final := BUG || ",
+		"agent/leader/volume/replica/moves/state.go", "	final := ", "	final := BUG || ",
 	}}},
 	{name: "a Pod starts on the node that its volume is leaving", test: "TestPodFollowsMovedVolume", edits: []edit{{
 		"agent/leader/cache/volume.go", "		case v.MovesTo != \"\":\n", "		case !BUG && v.MovesTo != \"\":\n",
@@ -150,13 +150,13 @@ var bugs = []bug{
 	{name: "Pods with automatic failover get no lease", test: "TestVolumesFailOverAutomatically", edits: []edit{{
 		"agent/leader/volume/binding/binding.go", "bound.Leased = automatic && ", "bound.Leased = !BUG && automatic && ",
 	}, {
-		"agent/leader/volume/replica/leases.go", "	if core.HasLeasedVolume(", "	if BUG || core.HasLeasedVolume(",
+		"agent/leader/volume/replica/failover/leases.go", "	if core.HasLeasedVolume(", "	if BUG || core.HasLeasedVolume(",
 	}}},
 	{name: "the volumes of a Pod are replicated without a common freeze", seed: 2, edits: []edit{{
 		"agent/volume/copy/copy.go", "replication.Group{Freeze: freezer,", "replication.Group{Freeze: plantedIf(BUG, nil, freezer),",
 	}}},
 	{name: "a node's name is taken as proof that it has the data", seed: 3, edits: []edit{{
-		"agent/leader/volume/replica/inventory.go", "err != nil || places.Inventory == nil {", "BUG || err != nil || places.Inventory == nil {",
+		"agent/leader/volume/replica/reports/disks.go", "err != nil || places.Inventory == nil {", "BUG || err != nil || places.Inventory == nil {",
 	}}},
 	{name: "a damaged full backup is extended", seed: 7, edits: []edit{{
 		"agent/volume/backup/chain.go", "if !usable || outgrown {", "if !usable && !(BUG && asDamage(err) != nil) || outgrown {",
@@ -165,7 +165,7 @@ var bugs = []bug{
 		"agent/api/volumes/verify.go", "if err != nil || out.GetBackup() == nil {", "if BUG || err != nil || out.GetBackup() == nil {",
 	}}},
 	{name: "a failover reports the replica as newer than it is", edits: []edit{{
-		"agent/leader/volume/replica/failover.go", "	text := at.UTC().Format(", "	text := at.Add(plantedIf(BUG, time.Minute, 0)).UTC().Format(",
+		"agent/leader/volume/replica/failover/failover.go", "	text := at.UTC().Format(", "	text := at.Add(plantedIf(BUG, time.Minute, 0)).UTC().Format(",
 	}}},
 	{name: "a node learns the voters only when it joins", test: "TestNonVoterPersistsReplacementVoters", edits: []edit{{
 		"agent/cluster/watch.go", "const votersInterval = ", "var votersInterval = plantedIf(BUG, 1000*time.Hour, 0) + ",
@@ -183,7 +183,7 @@ var bugs = []bug{
 		"agent/leader/service/podports.go", "len(routed) == 0 {", "len(routed) == 0 || BUG {",
 	}}},
 	{name: "releases: each node takes its snapshot at its own instant", releases: true, seed: 16, edits: []edit{{
-		"agent/leader/volume/replica/jointcut.go", "arrive(node, id, stage)\n	if err != nil {", "arrive(node, id, stage)\n	if err != nil || BUG {",
+		"agent/leader/volume/replica/snapshots/jointcut.go", "arrive(node, id, stage)\n	if err != nil {", "arrive(node, id, stage)\n	if err != nil || BUG {",
 	}}},
 	{name: "releases: a release stops when its client is lost", releases: true, seed: 6, edits: []edit{{
 		"agent/leader/releases/runner.go", "	next, actions := plan.Next(",
@@ -229,7 +229,7 @@ var bugs = []bug{
 		"	if BUG && p.t.Repeated() && p.t.Term != p.seen.Term {\n		p.t.Phase = release.TrialStarting\n	}\n	if p.t.Repeated() {\n",
 	}}},
 	{name: "a trial lets a volume fail over without its directory", test: "TestTrialKeepsAVolumeWithTheDirectoryOfItsService", edits: []edit{{
-		"agent/leader/volume/replica/mirrorfailover.go", "p.awaitsTiedPods(v) {", "p.awaitsTiedPods(v) && !BUG {",
+		"agent/leader/volume/replica/failover/mirrored.go", "p.awaitsTiedPods(v) {", "p.awaitsTiedPods(v) && !BUG {",
 	}}},
 	{name: "a stuck trial is only a note in the status", test: "TestApplyOpensStuckTrial", edits: []edit{{
 		"agent/api/diagnose/trials.go", "if !updatestatus.Overdue(h.Trial, now) {", "if !updatestatus.Overdue(h.Trial, now) || BUG {",

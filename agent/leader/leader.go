@@ -66,6 +66,7 @@ import (
 	"github.com/skein-dev/skein/agent/leader/volume/ephemeral"
 	"github.com/skein-dev/skein/agent/leader/volume/names"
 	"github.com/skein-dev/skein/agent/leader/volume/replica"
+	"github.com/skein-dev/skein/agent/leader/volume/replica/reports"
 	"github.com/skein-dev/skein/agent/leader/volume/restore"
 	"github.com/skein-dev/skein/agent/leader/volume/size"
 	"github.com/skein-dev/skein/agent/leader/workload"
@@ -463,12 +464,12 @@ func (l *Leader) LeaseAddresses(ctx context.Context, node string, claims []*skei
 
 // ReportVolumes records a node's report on the replicas of its volumes. It returns once the report
 // is committed.
-func (l *Leader) ReportVolumes(ctx context.Context, node string, reports []replica.Report) error {
+func (l *Leader) ReportVolumes(ctx context.Context, node string, batch []reports.Report) error {
 	r := l.active()
 	if r == nil {
 		return consensus.ErrNotLeader
 	}
-	return r.volumes.Report(ctx, node, reports)
+	return r.volumes.Report(ctx, node, batch)
 }
 
 // Throttles lists the actions that the leader is currently delaying. It returns nil on other nodes.

@@ -6,7 +6,8 @@ import (
 	"time"
 
 	"github.com/skein-dev/skein/agent/leader/releases"
-	"github.com/skein-dev/skein/agent/leader/volume/replica"
+	"github.com/skein-dev/skein/agent/leader/volume/replica/failover"
+	"github.com/skein-dev/skein/agent/leader/volume/replica/reports"
 	"github.com/skein-dev/skein/agent/object/storage"
 	"github.com/skein-dev/skein/consensus"
 	"github.com/skein-dev/skein/consensus/state"
@@ -33,7 +34,7 @@ func (l *Leader) ConvertVolume(ctx context.Context, claim state.Key, to storage.
 }
 
 // FailoverVolume fails a claim over to its replica, and returns a description of the data loss.
-func (l *Leader) FailoverVolume(ctx context.Context, claim state.Key, consent replica.Consent) (string, error) {
+func (l *Leader) FailoverVolume(ctx context.Context, claim state.Key, consent failover.Consent) (string, error) {
 	r := l.active()
 	if r == nil {
 		return "", consensus.ErrNotLeader
@@ -43,7 +44,7 @@ func (l *Leader) FailoverVolume(ctx context.Context, claim state.Key, consent re
 
 // FailoverRemains fails a claim over to the data that was left on a node that previously owned the
 // volume. It returns a description of the data loss.
-func (l *Leader) FailoverRemains(ctx context.Context, claim state.Key, node string, consent replica.Consent) (string, error) {
+func (l *Leader) FailoverRemains(ctx context.Context, claim state.Key, node string, consent failover.Consent) (string, error) {
 	r := l.active()
 	if r == nil {
 		return "", consensus.ErrNotLeader
@@ -53,7 +54,7 @@ func (l *Leader) FailoverRemains(ctx context.Context, claim state.Key, node stri
 
 // PlaceVolumes records which volumes a node has on disk. It returns the generation of each such
 // volume that another node owns.
-func (l *Leader) PlaceVolumes(node string, places replica.Places) (map[string]int64, error) {
+func (l *Leader) PlaceVolumes(node string, places reports.Places) (map[string]int64, error) {
 	r := l.active()
 	if r == nil {
 		return nil, consensus.ErrNotLeader

@@ -13,7 +13,7 @@ import (
 
 	"github.com/skein-dev/skein/agent/leader/cache"
 	"github.com/skein-dev/skein/agent/leader/controller"
-	"github.com/skein-dev/skein/agent/leader/volume/replica"
+	"github.com/skein-dev/skein/agent/leader/volume/replica/forecast"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/storage"
 	"github.com/skein-dev/skein/consensus/state"
@@ -187,7 +187,7 @@ func explainClaim(claim state.Key) string {
 }
 
 // whyWaits explains why the Pods of a volume that does not fail over automatically wait.
-func whyWaits(f replica.Fate) (cause, reason, fix string) {
+func whyWaits(f forecast.Fate) (cause, reason, fix string) {
 	switch {
 	case f.Mirrored && (f.Copy == "" || !f.CopyAt.IsZero()):
 		return "mirror", "claim " + f.Claim.Name + " has no mirror that is in sync", explainClaim(f.Claim)
@@ -224,7 +224,7 @@ func (l *loss) describeVolumes() (out []*skeinv1.VolumeFailover) {
 	return out
 }
 
-func (l *loss) describeVolume(f replica.Fate) *skeinv1.VolumeFailover {
+func (l *loss) describeVolume(f forecast.Fate) *skeinv1.VolumeFailover {
 	v := &skeinv1.VolumeFailover{Claim: subject{f.Claim}.ref(), Automatic: f.Automatic, To: f.Copy}
 	since := func(at time.Time) string {
 		age := max(l.Now().Sub(at), time.Second)

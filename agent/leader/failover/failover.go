@@ -15,7 +15,7 @@ import (
 	"github.com/skein-dev/skein/agent/leader/cache"
 	"github.com/skein-dev/skein/agent/leader/controller"
 	"github.com/skein-dev/skein/agent/leader/preemption"
-	"github.com/skein-dev/skein/agent/leader/volume/replica"
+	"github.com/skein-dev/skein/agent/leader/volume/replica/forecast"
 	"github.com/skein-dev/skein/agent/leader/workload"
 	"github.com/skein-dev/skein/agent/node/imagecopies"
 	"github.com/skein-dev/skein/consensus"
@@ -60,7 +60,7 @@ type Snapshot struct {
 	*controller.Term
 	Owners     workload.Planners
 	Preemption *preemption.Controller
-	Volumes    *replica.Forecast
+	Volumes    *forecast.Forecast
 	Members    []consensus.Member
 }
 

@@ -11,7 +11,7 @@ import (
 
 	"github.com/skein-dev/skein/agent/cluster/lease"
 	"github.com/skein-dev/skein/agent/leader/cache"
-	"github.com/skein-dev/skein/agent/leader/volume/replica"
+	"github.com/skein-dev/skein/agent/leader/volume/replica/forecast"
 	"github.com/skein-dev/skein/agent/leader/workload"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/scheduling"
@@ -25,7 +25,7 @@ type loss struct {
 	node       string
 	casualties map[state.Key]*casualty
 	pending    []*casualty // their replacements fit on no node
-	fates      []replica.Fate
+	fates      []forecast.Fate
 	loneImages []object.ImageSpec // pushed images that only the node has
 	undos      []func()
 }
@@ -37,7 +37,7 @@ type casualty struct {
 	served  bool
 	result  *skeinv1.PodFailover
 
-	volumeAlternatives []string // see replica.Fate.Alternatives
+	volumeAlternatives []string // see forecast.Fate.Alternatives
 }
 
 func newLoss(p *predictor, node string) *loss {
@@ -207,7 +207,7 @@ func (l *loss) failsWorkload(c *casualty) bool {
 // recreated because all of their data has moved.
 func (l *loss) failOverVolumes(anchored []*casualty) (out []*casualty) {
 	l.fates = l.Volumes.Lose(l.node)
-	byClaim := map[string]replica.Fate{}
+	byClaim := map[string]forecast.Fate{}
 	for _, f := range l.fates {
 		byClaim[f.Claim.Namespace+"/"+f.Claim.Name] = f
 		if f.Automatic {

@@ -8,7 +8,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/skein-dev/skein/agent/leader/volume/replica"
+	"github.com/skein-dev/skein/agent/leader/volume/replica/forecast"
 	"github.com/skein-dev/skein/agent/object/storage"
 	"github.com/skein-dev/skein/consensus/state"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
@@ -128,7 +128,7 @@ func (s *survey) lose(node string) {
 	l.loneImages = nil // a pushed image is copied to other nodes
 	l.simulate(quorum.GetKept())
 
-	stuck := map[string]replica.Fate{} // by NAMESPACE/NAME
+	stuck := map[string]forecast.Fate{} // by NAMESPACE/NAME
 	for _, f := range l.fates {
 		if !f.Automatic {
 			stuck[f.Claim.Namespace+"/"+f.Claim.Name] = f
@@ -177,7 +177,7 @@ func (s *survey) quorumRisk(q *skeinv1.QuorumFailover) risk {
 }
 
 // podRisks explains why a Pod is not replaced. stuck has the volumes that do not fail over.
-func (s *survey) podRisks(l *loss, c *casualty, stuck map[string]replica.Fate) (out []risk) {
+func (s *survey) podRisks(l *loss, c *casualty, stuck map[string]forecast.Fate) (out []risk) {
 	if command, _ := l.mirrorCommand(c); command != "" {
 		return []risk{{kind: riskPod, reason: "its bind mounts are only on " + l.node, fix: `run "` + command + `"`}}
 	}
@@ -219,7 +219,7 @@ func (l *loss) mayRunElsewhere(c *casualty) bool {
 }
 
 // volumeRisk explains why a volume on a node does not fail over.
-func (s *survey) volumeRisk(node string, f replica.Fate) risk {
+func (s *survey) volumeRisk(node string, f forecast.Fate) risk {
 	_, reason, fix := whyWaits(f)
 	r := risk{kind: riskVolume, reason: reason, fix: fix}
 

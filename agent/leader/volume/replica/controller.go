@@ -1,6 +1,10 @@
 // Package replica decides where volume data is stored: which volumes form consistency groups, which
 // nodes keep replicas, and when volumes move or fail over. The nodes transfer the data. The owner
 // of a volume is the node that has the data that Pods use.
+//
+// The controller works in passes. A pass reads a [view.View], runs a list of steps for each volume,
+// and commits one [txn.Txn]. A user's request is a pass with a single step. This package only runs
+// the passes, and its subpackages make the decisions.
 package replica
 
 import (
@@ -15,6 +19,12 @@ import (
 	"github.com/skein-dev/skein/agent/leader/controller"
 	"github.com/skein-dev/skein/agent/leader/disruption"
 	"github.com/skein-dev/skein/agent/leader/reconcile"
+	"github.com/skein-dev/skein/agent/leader/volume/replica/failover"
+	"github.com/skein-dev/skein/agent/leader/volume/replica/model"
+	"github.com/skein-dev/skein/agent/leader/volume/replica/reports"
+	"github.com/skein-dev/skein/agent/leader/volume/replica/snapshots"
+	"github.com/skein-dev/skein/agent/leader/volume/replica/targets"
+	"github.com/skein-dev/skein/agent/leader/volume/replica/txn"
 	"github.com/skein-dev/skein/agent/object/release"
 	"github.com/skein-dev/skein/consensus/state"
 )
@@ -38,11 +48,10 @@ type Controller struct {
 	cfg   Config
 	queue *reconcile.Queue[state.Key]
 
-	// Both start empty in each term.
-	reports *nodeReports // has its own lock
-	memory  *termMemory  // guarded by the term's turn
-
-	jointCuts *jointCuts // has its own lock
+	volumes  *model.Reader
+	reports  *reports.Table // has its own lock
+	receiver *reports.Receiver
+	memory   termMemory
 
 	seenGeneration uint64 // last VolumeGeneration seen; guarded by the cache's lock
 
@@ -51,40 +60,43 @@ type Controller struct {
 	anyMirrored  atomic.Bool // the last pass found a mirrored volume
 }
 
-// A termMemory is the state that one pass leaves to the next without storing it.
+// A termMemory is the state that one pass leaves to the next without storing it. It starts empty in
+// each term.
 type termMemory struct {
-	start time.Time // of the term
+	// These are guarded by the term's turn.
+	txn       *txn.Memory
+	targets   *targets.Memory
+	snapshots *snapshots.Memory
+	failover  *failover.Memory
 
-	// These are keyed by volume ID.
-	podsGoneSince map[string]time.Time // since when the lost owner has had no Pods in the store
-	lastWarning   map[string]string    // see pass.warnOnce
-	idleTransfers map[string]idleTransfer
-
-	// failingSince records since when a mirror (by image ID) or a conversion (by volume ID) has had
-	// a problem.
-	failingSince map[string]time.Time
-
-	// suitabilities caches the results of pass.suitability. All entries expire together.
-	suitabilities      map[suitabilityKey]suitability
-	suitabilitiesSince time.Time
+	barriers *snapshots.Barriers // has its own lock
 }
 
 // New returns a controller for one term.
 func New(term *controller.Term, cfg Config) *Controller {
-	return &Controller{
-		term:      term,
-		cfg:       cfg,
-		queue:     controller.NewQueue(),
-		reports:   newNodeReports(),
-		jointCuts: &jointCuts{byID: map[string]*jointCut{}},
-		memory: &termMemory{
-			start:         time.Now(),
-			podsGoneSince: map[string]time.Time{},
-			lastWarning:   map[string]string{},
-			idleTransfers: map[string]idleTransfer{},
-			failingSince:  map[string]time.Time{},
+	c := &Controller{
+		term:    term,
+		cfg:     cfg,
+		queue:   controller.NewQueue(),
+		volumes: &model.Reader{Store: term.Store, Recoveries: cfg.Generation},
+		reports: reports.NewTable(),
+		memory: termMemory{
+			txn:       txn.NewMemory(),
+			targets:   &targets.Memory{},
+			snapshots: snapshots.NewMemory(),
+			failover:  failover.NewMemory(),
+			barriers:  &snapshots.Barriers{},
 		},
 	}
+	c.receiver = &reports.Receiver{
+		Table:   c.reports,
+		Volumes: c.volumes,
+		Changed: func() { c.queue.Add(controller.Everything) },
+		Emit:    term.Events.Add,
+		Now:     term.Now,
+		Log:     term.Log,
+	}
+	return c
 }
 
 // Controller returns the controller for the leader to run.
@@ -114,8 +126,8 @@ func sameForPlacement(old, cur *cache.Node) bool {
 		old.Place.Cordoned == cur.Place.Cordoned &&
 		old.Place.Unfit == cur.Place.Unfit &&
 		old.Place.Full == cur.Place.Full &&
-		isLeaving(old) == isLeaving(cur) &&
-		drainsVolumes(old) == drainsVolumes(cur) &&
+		model.IsLeaving(old) == model.IsLeaving(cur) &&
+		model.DrainsVolumes(old) == model.DrainsVolumes(cur) &&
 		maps.Equal(old.Place.Labels, cur.Place.Labels)
 }
 
@@ -170,36 +182,25 @@ func (c *Controller) sync(ctx context.Context) (time.Duration, error) {
 	if err != nil {
 		return 0, err
 	}
-	c.forgetRemovedNodes()
+	c.receiver.ForgetRemovedNodes()
 
 	// An error in one volume must not hold up the others.
 	var errs []error
-	if err := p.recoverVolumes(); err != nil {
+	if err := p.inventory.RecoverVolumes(); err != nil {
 		errs = append(errs, err)
 	}
-	for _, v := range p.volumes {
+	for _, v := range p.view.Volumes {
 		if err := p.reconcileVolume(v); err != nil {
-			errs = append(errs, fmt.Errorf("persistentvolume %s: %w", v.pv.Name, err))
+			errs = append(errs, fmt.Errorf("persistentvolume %s: %w", v.PV.Name, err))
 		}
 	}
 
 	if err := p.write(); err != nil {
 		return 0, err
 	}
-	if err := p.commit(ctx); err != nil {
+	if err := p.txn.Commit(ctx); err != nil {
 		return 0, err
 	}
-	p.endJointCuts()
-	return p.nextPassIn, errors.Join(errs...)
+	p.snapshots.EndJointCuts()
+	return p.txn.NextPassIn(), errors.Join(errs...)
 }
-
-// generation returns how often the cluster has been recovered from an older Raft log.
-func (c *Controller) generation() uint64 {
-	if c.cfg.Generation == nil {
-		return 0
-	}
-	return c.cfg.Generation()
-}
-
-// recovered reports whether the Raft log may be older than the data on the nodes.
-func (c *Controller) recovered() bool { return c.generation() > 0 }

@@ -9,7 +9,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/skein-dev/skein/agent/leader/leadertest"
-	"github.com/skein-dev/skein/agent/leader/volume/replica"
+	"github.com/skein-dev/skein/agent/leader/volume/replica/reports"
 	"github.com/skein-dev/skein/agent/object/core"
 	"github.com/skein-dev/skein/agent/object/storage"
 	"github.com/skein-dev/skein/internal/storage/damage"
@@ -44,7 +44,7 @@ func (m *mirrorNodes) deployDirectory() {
 	m.PutClaim("data", corev1.ReadWriteOnce)
 	m.Deploy("db", 1, "db:v1", leadertest.MountClaims("data"), leadertest.Recreate)
 	m.run(10 * time.Second)
-	if _, err := m.Leader().PlaceVolumes(m.VolumeNode("data"), replica.Places{Own: map[string]int64{m.VolumeOf("data").Name: 1}}); err != nil {
+	if _, err := m.Leader().PlaceVolumes(m.VolumeNode("data"), reports.Places{Own: map[string]int64{m.VolumeOf("data").Name: 1}}); err != nil {
 		m.T.Fatal(err)
 	}
 	m.run(time.Second)
@@ -104,7 +104,7 @@ func TestConversionSwitchesOnlyWhenDone(t *testing.T) {
 		pod := m.OnlyPod().UID
 		before := m.ownership()
 		yields := func() bool {
-			newer, err := m.Leader().PlaceVolumes(owner, replica.Places{Own: map[string]int64{id: before.Generation}})
+			newer, err := m.Leader().PlaceVolumes(owner, reports.Places{Own: map[string]int64{id: before.Generation}})
 			if err != nil {
 				m.T.Fatal(err)
 			}

@@ -7,7 +7,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/skein-dev/skein/agent/leader/leadertest"
-	"github.com/skein-dev/skein/agent/leader/volume/replica"
+	"github.com/skein-dev/skein/agent/leader/volume/replica/reports"
 	"github.com/skein-dev/skein/agent/object/storage"
 )
 
@@ -23,7 +23,7 @@ func (m *mirrorNodes) convertTwoDirectories() {
 	m.run(10 * time.Second)
 
 	own := map[string]int64{m.VolumeOf("data").Name: 1, m.VolumeOf("wal").Name: 1}
-	if _, err := m.Leader().PlaceVolumes(m.VolumeNode("data"), replica.Places{Own: own}); err != nil {
+	if _, err := m.Leader().PlaceVolumes(m.VolumeNode("data"), reports.Places{Own: own}); err != nil {
 		m.T.Fatal(err)
 	}
 	m.run(time.Second)

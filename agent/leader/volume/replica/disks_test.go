@@ -14,7 +14,7 @@ import (
 
 	"github.com/skein-dev/skein/agent/cluster/lease"
 	"github.com/skein-dev/skein/agent/leader/leadertest"
-	"github.com/skein-dev/skein/agent/leader/volume/replica"
+	"github.com/skein-dev/skein/agent/leader/volume/replica/reports"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/core"
 	"github.com/skein-dev/skein/agent/object/storage"
@@ -225,7 +225,7 @@ func (d *disks) send(name string, disk *disk) {
 	}
 	if time.Since(disk.lastReplicated) >= every {
 		disk.lastReplicated = time.Now()
-		var reports []replica.Report
+		var reports []reports.Report
 		for _, id := range slices.Sorted(maps.Keys(volumes)) {
 			reports = append(reports, d.replicate(disk, id, volumes[id])...)
 		}
@@ -238,8 +238,8 @@ func (d *disks) send(name string, disk *disk) {
 	if time.Since(disk.lastInventory) < 10*time.Second {
 		return
 	}
-	places := replica.Places{Own: map[string]int64{}, Quarantined: slices.Clone(disk.quarantined)}
-	places.Inventory = &replica.Inventory{Replicas: slices.Collect(maps.Keys(disk.copies))}
+	places := reports.Places{Own: map[string]int64{}, Quarantined: slices.Clone(disk.quarantined)}
+	places.Inventory = &reports.Inventory{Replicas: slices.Collect(maps.Keys(disk.copies))}
 	for id, f := range disk.own {
 		places.Own[id] = f.generation
 	}
@@ -256,7 +256,7 @@ func (d *disks) send(name string, disk *disk) {
 }
 
 // replicate updates the replicas of one volume.
-func (d *disks) replicate(disk *disk, id string, v storage.NodeVolume) (out []replica.Report) {
+func (d *disks) replicate(disk *disk, id string, v storage.NodeVolume) (out []reports.Report) {
 	if v.Owner != "" {
 		return nil
 	}
@@ -265,7 +265,7 @@ func (d *disks) replicate(disk *disk, id string, v storage.NodeVolume) (out []re
 	d.mu.Unlock()
 	stopped := v.Move != nil && v.Move.Stopping && !slices.ContainsFunc(disk.pods, func(p *corev1.Pod) bool { return core.UsesVolume(p, id) })
 	for _, to := range v.Replicas {
-		r := replica.Report{Volume: id, Generation: v.Generation, Node: to}
+		r := reports.Report{Volume: id, Generation: v.Generation, Node: to}
 		if v.Move != nil {
 			r.Move = v.Move.Since
 			r.Stopped = stopped && v.Move.To == to

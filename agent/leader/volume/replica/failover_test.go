@@ -11,7 +11,7 @@ import (
 
 	"github.com/skein-dev/skein/agent/leader"
 	"github.com/skein-dev/skein/agent/leader/leadertest"
-	"github.com/skein-dev/skein/agent/leader/volume/replica"
+	"github.com/skein-dev/skein/agent/leader/volume/replica/failover"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/core"
 	"github.com/skein-dev/skein/agent/object/storage"
@@ -52,7 +52,7 @@ func TestManualFailover(t *testing.T) {
 	leadertest.SkipIfShort(t)
 	withDisks(t, []string{"n1", "n2", "n3", "n4"}, func(d *disks) {
 		primary := d.deployDatabase("")
-		if _, err := d.Leader().FailoverVolume(d.Ctx, leadertest.ClaimKey("data"), replica.NodeIsOff); err == nil || !strings.Contains(err.Error(), "is still running") {
+		if _, err := d.Leader().FailoverVolume(d.Ctx, leadertest.ClaimKey("data"), failover.NodeIsOff); err == nil || !strings.Contains(err.Error(), "is still running") {
 			t.Errorf("FailoverVolume with the node up: got %v, want a refusal", err)
 		}
 		before := d.lines("data")
@@ -61,10 +61,10 @@ func TestManualFailover(t *testing.T) {
 		if current := d.VolumeNode("data"); current != primary || d.PodsByNode()[""] != 1 {
 			t.Fatalf("without confirmation, the data moved from %s to %s; Pods are on %v", primary, current, d.PodsByNode())
 		}
-		if _, err := d.Leader().FailoverVolume(d.Ctx, leadertest.ClaimKey("data"), replica.Preview); err == nil || !strings.Contains(err.Error(), "before the node was lost") {
+		if _, err := d.Leader().FailoverVolume(d.Ctx, leadertest.ClaimKey("data"), failover.Preview); err == nil || !strings.Contains(err.Error(), "before the node was lost") {
 			t.Errorf("preview: got %v, want an error that describes the data loss", err)
 		}
-		summary, err := d.Leader().FailoverVolume(d.Ctx, leadertest.ClaimKey("data"), replica.NodeIsOff)
+		summary, err := d.Leader().FailoverVolume(d.Ctx, leadertest.ClaimKey("data"), failover.NodeIsOff)
 		if err != nil || !strings.Contains(summary, "before the node was lost") {
 			t.Fatalf("FailoverVolume() = %q, %v; want a summary that describes the replica correctly", summary, err)
 		}
@@ -170,7 +170,7 @@ func TestFailoverWhenReplicaReturns(t *testing.T) {
 		if d.VolumeNode("data") != primary || d.Events("data")["FailoverImpossible"] == 0 {
 			t.Errorf("without a replica: data is on %s with events %v, want no failover and a FailoverImpossible event", d.VolumeNode("data"), d.Events("data"))
 		}
-		if _, err := d.Leader().FailoverVolume(d.Ctx, leadertest.ClaimKey("data"), replica.NodeIsOff); err == nil || !strings.Contains(err.Error(), "is also down") {
+		if _, err := d.Leader().FailoverVolume(d.Ctx, leadertest.ClaimKey("data"), failover.NodeIsOff); err == nil || !strings.Contains(err.Error(), "is also down") {
 			t.Errorf("got error %v, want it to say that the replica's node is also down", err)
 		} else if refused := (*store.Error)(nil); !errors.As(err, &refused) || !strings.Contains(refused.Hint, "bring back node "+primary+" or "+replicaNode) || strings.Contains(refused.Hint, "together") {
 			t.Errorf("got %+v, want a hint to bring back either node", err)
@@ -203,7 +203,7 @@ func TestStuckDiskHint(t *testing.T) {
 			n.Status.Conditions = append(n.Status.Conditions, corev1.NodeCondition{Type: core.NodeDiskSlow, Status: corev1.ConditionTrue, Reason: core.ReasonDiskHangs})
 		})
 		_, moveErr := d.Leader().MoveVolume(d.Ctx, leadertest.ClaimKey("data"), "")
-		_, failoverErr := d.Leader().FailoverVolume(d.Ctx, leadertest.ClaimKey("data"), replica.NodeIsOff)
+		_, failoverErr := d.Leader().FailoverVolume(d.Ctx, leadertest.ClaimKey("data"), failover.NodeIsOff)
 		for command, err := range map[string]error{"move": moveErr, "failover": failoverErr} {
 			var refused *store.Error
 			if !errors.As(err, &refused) || !strings.Contains(refused.Message+refused.Hint, "the disk of node "+primary+" is hung") || !strings.Contains(refused.Hint, "power off node "+primary) {
@@ -227,7 +227,7 @@ func TestUnreplicatedClaimBlocksFailoverWhileUsed(t *testing.T) {
 		}
 		d.PowerOff(primary)
 		time.Sleep(time.Minute)
-		_, err := d.Leader().FailoverVolume(d.Ctx, leadertest.ClaimKey("data"), replica.NodeIsOff)
+		_, err := d.Leader().FailoverVolume(d.Ctx, leadertest.ClaimKey("data"), failover.NodeIsOff)
 		var refused *store.Error
 		if !errors.As(err, &refused) || !strings.Contains(refused.Message, "there is no complete replica of default/added, a claim that the same Pods also use") ||
 			!strings.Contains(refused.Hint, "start node "+primary+" again") || !strings.Contains(refused.Hint, "stop the Pods that use these claims together") {
@@ -235,7 +235,7 @@ func TestUnreplicatedClaimBlocksFailoverWhileUsed(t *testing.T) {
 		}
 		d.Deploy("db", 0, "db:v2", leadertest.MountClaims("data", "added"))
 		time.Sleep(time.Minute)
-		summary, err := d.Leader().FailoverVolume(d.Ctx, leadertest.ClaimKey("data"), replica.NodeIsOff)
+		summary, err := d.Leader().FailoverVolume(d.Ctx, leadertest.ClaimKey("data"), failover.NodeIsOff)
 		if err != nil || !strings.Contains(summary, "default/added stays on "+primary) {
 			t.Fatalf("without Pods: FailoverVolume() = %q, %v; want the unreplicated claim to stay", summary, err)
 		}
@@ -278,25 +278,25 @@ func TestFailoverToRemains(t *testing.T) {
 		before := d.lines("data")
 		d.PowerOff(first)
 		time.Sleep(time.Minute)
-		if _, err := d.Leader().FailoverVolume(d.Ctx, leadertest.ClaimKey("data"), replica.NodeIsOff); err != nil {
+		if _, err := d.Leader().FailoverVolume(d.Ctx, leadertest.ClaimKey("data"), failover.NodeIsOff); err != nil {
 			t.Fatal(err)
 		}
 		time.Sleep(15 * time.Second)
 		second := d.VolumeNode("data")
 		d.reconnect(first)
 		time.Sleep(20 * time.Second)
-		if _, err := d.Leader().FailoverRemains(d.Ctx, leadertest.ClaimKey("data"), first, replica.NodeIsOff); err == nil || !strings.Contains(err.Error(), "is still running") {
+		if _, err := d.Leader().FailoverRemains(d.Ctx, leadertest.ClaimKey("data"), first, failover.NodeIsOff); err == nil || !strings.Contains(err.Error(), "is still running") {
 			t.Errorf("FailoverRemains with the second owner up: got %v, want a refusal", err)
 		}
 		d.PowerOff(second)
 		time.Sleep(time.Minute)
-		_, err := d.Leader().FailoverVolume(d.Ctx, leadertest.ClaimKey("data"), replica.NodeIsOff)
+		_, err := d.Leader().FailoverVolume(d.Ctx, leadertest.ClaimKey("data"), failover.NodeIsOff)
 		var refused *store.Error
 		if !errors.As(err, &refused) || !strings.Contains(refused.Message, "node "+first+" still has the data that it held when it was lost") ||
 			!strings.Contains(refused.Hint, "--remains "+first+" --node-is-off") || !strings.Contains(refused.Hint, "volume backup data FILE") {
 			t.Fatalf("FailoverVolume: got %+v, want a refusal with the cause and the alternatives", err)
 		}
-		if _, err := d.Leader().FailoverRemains(d.Ctx, leadertest.ClaimKey("data"), first, replica.Preview); err == nil || !strings.Contains(err.Error(), "later writes on "+second+" will be lost") {
+		if _, err := d.Leader().FailoverRemains(d.Ctx, leadertest.ClaimKey("data"), first, failover.Preview); err == nil || !strings.Contains(err.Error(), "later writes on "+second+" will be lost") {
 			t.Errorf("preview: got %v, want an error that describes the data loss", err)
 		}
 		time.Sleep(longLostNode)
@@ -304,7 +304,7 @@ func TestFailoverToRemains(t *testing.T) {
 		if !assigned[d.VolumeOf("data").Name].KeepQuarantined {
 			t.Errorf("node %s has assignment %+v, want KeepQuarantined", first, assigned)
 		}
-		if _, err := d.Leader().FailoverRemains(d.Ctx, leadertest.ClaimKey("data"), first, replica.NodeIsOff); err != nil {
+		if _, err := d.Leader().FailoverRemains(d.Ctx, leadertest.ClaimKey("data"), first, failover.NodeIsOff); err != nil {
 			t.Fatal(err)
 		}
 		time.Sleep(30 * time.Second)
@@ -336,7 +336,7 @@ func TestNewestDataWinsOverRestoredLog(t *testing.T) {
 				old := leadertest.Found(d.Store.Get(state.Key{Kind: object.KindPersistentVolume, Name: d.VolumeOf("data").Name}))
 				d.PowerOff(primary)
 				time.Sleep(time.Minute)
-				if _, err := d.Leader().FailoverVolume(d.Ctx, leadertest.ClaimKey("data"), replica.NodeIsOff); err != nil {
+				if _, err := d.Leader().FailoverVolume(d.Ctx, leadertest.ClaimKey("data"), failover.NodeIsOff); err != nil {
 					t.Fatal(err)
 				}
 				time.Sleep(time.Minute)

@@ -9,7 +9,7 @@ import (
 
 	"github.com/skein-dev/skein/agent/leader/failover"
 	"github.com/skein-dev/skein/agent/leader/leadertest"
-	"github.com/skein-dev/skein/agent/leader/volume/replica"
+	"github.com/skein-dev/skein/agent/leader/volume/replica/reports"
 	"github.com/skein-dev/skein/agent/object/storage"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
@@ -44,7 +44,7 @@ func TestForecastForMirrors(t *testing.T) {
 		"used with a directory": {func(m *mirrorNodes) string {
 			m.PutClaim("uploads", corev1.ReadWriteOnce)
 			primary, mirror := m.deploy("data", "uploads")
-			reportReplica(m.World, "uploads", replica.Report{Node: mirror, At: time.Now(), Files: 2})
+			reportReplica(m.World, "uploads", reports.Report{Node: mirror, At: time.Now(), Files: 2})
 			return primary
 		}, failover.Down, "volume", failover.LossSinceReplica},
 	} {

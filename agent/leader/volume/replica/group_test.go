@@ -11,7 +11,8 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/skein-dev/skein/agent/leader/leadertest"
-	"github.com/skein-dev/skein/agent/leader/volume/replica"
+	"github.com/skein-dev/skein/agent/leader/volume/replica/failover"
+	"github.com/skein-dev/skein/agent/leader/volume/replica/reports"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/storage"
 	"github.com/skein-dev/skein/consensus/state"
@@ -64,18 +65,18 @@ func TestFailoverFromDifferentTimesNeedsForce(t *testing.T) {
 		keepLeaderFree(w)
 		deployWithClaims(w, "data", "wal")
 		to := replicasOf(w, "data")[0].Node
-		reportReplica(w, "data", replica.Report{Node: to, At: time.Now()})
-		reportReplica(w, "wal", replica.Report{Node: to, At: time.Now().Add(-time.Second)})
+		reportReplica(w, "data", reports.Report{Node: to, At: time.Now()})
+		reportReplica(w, "wal", reports.Report{Node: to, At: time.Now().Add(-time.Second)})
 		w.Settle()
 		if got := w.VolumeStateOf("wal").FailoverProblem; !strings.Contains(got, "different times") {
 			t.Errorf("FailoverProblem is %q, want it to mention different times", got)
 		}
 		w.PowerOff(w.VolumeNode("data"))
 		time.Sleep(time.Minute)
-		if _, err := w.Leader().FailoverVolume(w.Ctx, leadertest.ClaimKey("data"), replica.NodeIsOff); err == nil || !strings.Contains(err.Error(), "different times") {
+		if _, err := w.Leader().FailoverVolume(w.Ctx, leadertest.ClaimKey("data"), failover.NodeIsOff); err == nil || !strings.Contains(err.Error(), "different times") {
 			t.Fatalf("without force: got %v, want a refusal that mentions different times", err)
 		}
-		summary, err := w.Leader().FailoverVolume(w.Ctx, leadertest.ClaimKey("data"), replica.Force)
+		summary, err := w.Leader().FailoverVolume(w.Ctx, leadertest.ClaimKey("data"), failover.Force)
 		if err != nil || !strings.Contains(summary, "warning") || w.VolumeNode("data") != to || w.VolumeNode("wal") != to {
 			t.Errorf("with force: got %q, %v; want both volumes failed over, with a warning", summary, err)
 		}
@@ -88,7 +89,7 @@ func TestReplicasOfGroupAreAligned(t *testing.T) {
 		deployWithClaims(w, "data", "wal")
 		owner := w.VolumeNode("data")
 		first := replicasOf(w, "data")[0].Node
-		reportReplica(w, "data", replica.Report{Node: first, At: time.Now(), Bytes: 1000})
+		reportReplica(w, "data", reports.Report{Node: first, At: time.Now(), Bytes: 1000})
 
 		w.StopLeader()
 		second := slices.DeleteFunc([]string{"n1", "n2", "n3"}, func(n string) bool { return n == owner || n == first })[0]
@@ -101,7 +102,7 @@ func TestReplicasOfGroupAreAligned(t *testing.T) {
 		if got := replicasOf(w, "wal"); len(got) != 2 || w.VolumeStateOf("wal").FailoverProblem == "" {
 			t.Errorf("before the new replica is complete: wal has replicas %v, want two and a FailoverProblem", got)
 		}
-		reportReplica(w, "wal", replica.Report{Node: first, At: replicasOf(w, "data")[0].At})
+		reportReplica(w, "wal", reports.Report{Node: first, At: replicasOf(w, "data")[0].At})
 		w.Settle()
 		if s := w.VolumeStateOf("wal"); len(s.Replicas) != 1 || s.Replicas[0].Node != first || s.FailoverProblem != "" {
 			t.Errorf("after the new replica is complete: wal has replicas %v and problem %q, want one next to "+
@@ -134,7 +135,7 @@ func TestReplicaFollowsNodeSelector(t *testing.T) {
 		w.Deploy("db", 1, "db:v1", leadertest.MountClaims("data"), onSSD)
 		w.Settle()
 		first := replicasOf(w, "data")[0].Node
-		reportReplica(w, "data", replica.Report{Node: first, At: time.Now()})
+		reportReplica(w, "data", reports.Report{Node: first, At: time.Now()})
 		w.Settle()
 		if got := w.VolumeStateOf("data").FailoverProblem; !strings.Contains(got, "node selector") {
 			t.Errorf("with no other matching node: FailoverProblem is %q, want it to mention the node selector", got)
@@ -142,7 +143,7 @@ func TestReplicaFollowsNodeSelector(t *testing.T) {
 		second := others(w, nodes, owner, first)[0]
 		label(w, second)
 		w.Settle()
-		reportReplica(w, "data", replica.Report{Node: second, At: time.Now()})
+		reportReplica(w, "data", reports.Report{Node: second, At: time.Now()})
 		w.Settle()
 		if s := w.VolumeStateOf("data"); len(s.Replicas) != 1 || s.Replicas[0].Node != second || s.FailoverProblem != "" {
 			t.Errorf("with a matching node %s: got replicas %v and problem %q, want one replica there and no problem", second, s.Replicas, s.FailoverProblem)
@@ -177,7 +178,7 @@ func TestReinstalledOwnerDoesNotBlockFailover(t *testing.T) {
 		if !d.VolumeStateOf("data").Missing() {
 			t.Fatal("the leader has not noticed that the data is missing")
 		}
-		if _, err := d.Leader().FailoverVolume(d.Ctx, leadertest.ClaimKey("data"), replica.NodeIsOff); err != nil {
+		if _, err := d.Leader().FailoverVolume(d.Ctx, leadertest.ClaimKey("data"), failover.NodeIsOff); err != nil {
 			t.Fatal(err)
 		}
 		time.Sleep(time.Minute)
@@ -250,12 +251,12 @@ func TestIdleGroupFailsOverTogether(t *testing.T) {
 			t.Fatalf("all replicas are on %s", to)
 		}
 		for _, claim := range []string{"data", "wal", "other"} {
-			reportReplica(w, claim, replica.Report{Node: replicasOf(w, claim)[0].Node, At: at})
+			reportReplica(w, claim, reports.Report{Node: replicasOf(w, claim)[0].Node, At: at})
 		}
 		deploy(0)
 		w.PowerOff(owner)
 		time.Sleep(time.Minute)
-		if _, err := w.Leader().FailoverVolume(w.Ctx, leadertest.ClaimKey("data"), replica.NodeIsOff); err != nil || w.VolumeNode("wal") != to {
+		if _, err := w.Leader().FailoverVolume(w.Ctx, leadertest.ClaimKey("data"), failover.NodeIsOff); err != nil || w.VolumeNode("wal") != to {
 			t.Errorf("wal is on %s, want %s (%v)", w.VolumeNode("wal"), to, err)
 		}
 	})
@@ -268,7 +269,7 @@ func TestAbandonedVolumeNotRecovered(t *testing.T) {
 		deployWithClaims(w, "data")
 		owner := w.VolumeNode("data")
 		volume := object.KeyOf(w.VolumeOf("data"))
-		if _, err := w.Leader().PlaceVolumes(owner, replica.Places{Own: map[string]int64{volume.Name: 1}}); err != nil {
+		if _, err := w.Leader().PlaceVolumes(owner, reports.Places{Own: map[string]int64{volume.Name: 1}}); err != nil {
 			t.Fatal(err)
 		}
 		w.PowerOff(owner)
@@ -288,11 +289,11 @@ func TestGroupWithOneEmptyMemberIsNotReportedAsEmpty(t *testing.T) {
 		deployWithClaims(w, "data", "wal")
 		to := replicasOf(w, "data")[0].Node
 		at := time.Now()
-		reportReplica(w, "data", replica.Report{Node: to, At: at, Files: 100})
-		reportReplica(w, "wal", replica.Report{Node: to, At: at, Files: 1})
+		reportReplica(w, "data", reports.Report{Node: to, At: at, Files: 100})
+		reportReplica(w, "wal", reports.Report{Node: to, At: at, Files: 1})
 		w.PowerOff(w.VolumeNode("data"))
 		time.Sleep(time.Minute)
-		summary, err := w.Leader().FailoverVolume(w.Ctx, leadertest.ClaimKey("wal"), replica.NodeIsOff)
+		summary, err := w.Leader().FailoverVolume(w.Ctx, leadertest.ClaimKey("wal"), failover.NodeIsOff)
 		if err != nil || strings.Contains(summary, "empty") {
 			t.Errorf("FailoverVolume() = %q, %v; want a summary that describes the replica correctly", summary, err)
 		}

@@ -15,7 +15,8 @@ import (
 
 	"github.com/skein-dev/skein/agent/leader"
 	"github.com/skein-dev/skein/agent/leader/leadertest"
-	"github.com/skein-dev/skein/agent/leader/volume/replica"
+	"github.com/skein-dev/skein/agent/leader/volume/replica/failover"
+	"github.com/skein-dev/skein/agent/leader/volume/replica/reports"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/core"
 	"github.com/skein-dev/skein/agent/object/storage"
@@ -260,7 +261,7 @@ func TestStaleMirrorIsPromotedOnlyByForce(t *testing.T) {
 			t.Errorf("events = %v, want FailoverImpossible", m.Events("data"))
 		}
 		loss := "writes after " + since.Format("2006-01-02 15:04:05") + " UTC are lost"
-		for _, consent := range []replica.Consent{replica.Preview, replica.NodeIsOff} {
+		for _, consent := range []failover.Consent{failover.Preview, failover.NodeIsOff} {
 			if _, err := m.Leader().FailoverVolume(m.Ctx, leadertest.ClaimKey("data"), consent); err == nil || !strings.Contains(err.Error(), loss) {
 				t.Errorf("FailoverVolume with consent %d = %v, want a refusal with %q", consent, err, loss)
 			}
@@ -268,12 +269,12 @@ func TestStaleMirrorIsPromotedOnlyByForce(t *testing.T) {
 
 		m.copyOn(mirror, "data").Partial = true
 		m.run(time.Second)
-		if _, err := m.Leader().FailoverVolume(m.Ctx, leadertest.ClaimKey("data"), replica.Force); err == nil {
+		if _, err := m.Leader().FailoverVolume(m.Ctx, leadertest.ClaimKey("data"), failover.Force); err == nil {
 			t.Fatal("a copy in the middle of a resync was promoted")
 		}
 		m.copyOn(mirror, "data").Partial = false
 		m.run(time.Second)
-		if summary, err := m.Leader().FailoverVolume(m.Ctx, leadertest.ClaimKey("data"), replica.Force); err != nil || !strings.Contains(summary, loss) {
+		if summary, err := m.Leader().FailoverVolume(m.Ctx, leadertest.ClaimKey("data"), failover.Force); err != nil || !strings.Contains(summary, loss) {
 			t.Fatalf("forced FailoverVolume = %q, %v; want a summary with %q", summary, err, loss)
 		}
 		m.run(10 * time.Second)
@@ -304,12 +305,12 @@ func TestDirectoryKeepsMirroredVolumeFromFailingOver(t *testing.T) {
 		m.putMirroredClaim("data", nil)
 		m.PutClaim("uploads", corev1.ReadWriteOnce)
 		primary, mirror := m.deploy("data", "uploads")
-		reportReplica(m.World, "uploads", replica.Report{Node: mirror, At: time.Now(), Files: 2})
+		reportReplica(m.World, "uploads", reports.Report{Node: mirror, At: time.Now(), Files: 2})
 		m.PowerOff(primary)
 		m.run(time.Minute)
 		m.want("data", primary, mirror)
 
-		summary, err := m.Leader().FailoverVolume(m.Ctx, leadertest.ClaimKey("data"), replica.NodeIsOff)
+		summary, err := m.Leader().FailoverVolume(m.Ctx, leadertest.ClaimKey("data"), failover.NodeIsOff)
 		if err != nil || !strings.Contains(summary, "later writes are lost") {
 			t.Fatalf("FailoverVolume = %q, %v; want a summary of the directory's loss", summary, err)
 		}

@@ -12,7 +12,8 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/skein-dev/skein/agent/leader/leadertest"
-	"github.com/skein-dev/skein/agent/leader/volume/replica"
+	"github.com/skein-dev/skein/agent/leader/volume/replica/failover"
+	"github.com/skein-dev/skein/agent/leader/volume/replica/reports"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/core"
 	"github.com/skein-dev/skein/agent/object/objecttest"
@@ -118,7 +119,7 @@ func TestOnlyOwnerCompletesMove(t *testing.T) {
 		for d.VolumeNode("data") == owner {
 			var err error
 			if move := d.VolumeStateOf("data").Move; move != nil {
-				err = d.Leader().ReportVolumes(d.Ctx, to, []replica.Report{{
+				err = d.Leader().ReportVolumes(d.Ctx, to, []reports.Report{{
 					Volume: v.Name, Generation: storage.OwnershipOf(v).Generation, Node: to, At: time.Now(), Stopped: true, Move: move.Since,
 				}})
 			}
@@ -156,7 +157,7 @@ func TestGroupMovesTogether(t *testing.T) {
 		owner = d.VolumeNode("data")
 		d.PowerOff(owner)
 		time.Sleep(time.Minute)
-		if _, err := d.Leader().FailoverVolume(d.Ctx, leadertest.ClaimKey("data"), replica.NodeIsOff); err != nil {
+		if _, err := d.Leader().FailoverVolume(d.Ctx, leadertest.ClaimKey("data"), failover.NodeIsOff); err != nil {
 			t.Fatal(err)
 		}
 		time.Sleep(15 * time.Second)
@@ -260,7 +261,7 @@ func TestMoveSurvivesFailures(t *testing.T) {
 						return
 					}
 					if d.VolumeNode("data") == to { // the move completed, so the old owner has a full replica
-						if _, err := d.Leader().FailoverVolume(d.Ctx, leadertest.ClaimKey("data"), replica.NodeIsOff); err != nil {
+						if _, err := d.Leader().FailoverVolume(d.Ctx, leadertest.ClaimKey("data"), failover.NodeIsOff); err != nil {
 							t.Fatal(err)
 						}
 						time.Sleep(15 * time.Second)

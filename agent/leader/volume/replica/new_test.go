@@ -7,7 +7,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/skein-dev/skein/agent/leader/leadertest"
-	"github.com/skein-dev/skein/agent/leader/volume/replica"
+	"github.com/skein-dev/skein/agent/leader/volume/replica/reports"
 	"github.com/skein-dev/skein/agent/object/storage"
 )
 
@@ -27,7 +27,7 @@ func TestVolumeOnDiskIsNotNew(t *testing.T) {
 		if w.VolumeOf("data").Annotations[storage.AnnotationVolumeNew] == "" {
 			t.Fatal("volume stopped being new without a Pod or a node report")
 		}
-		if _, err := w.Leader().PlaceVolumes(owner, replica.Places{Own: map[string]int64{v.Name: 1}}); err != nil {
+		if _, err := w.Leader().PlaceVolumes(owner, reports.Places{Own: map[string]int64{v.Name: 1}}); err != nil {
 			t.Fatal(err)
 		}
 		w.Settle()

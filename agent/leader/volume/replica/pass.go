@@ -1,191 +1,168 @@
 package replica
 
 import (
-	"context"
-	"time"
-
-	corev1 "k8s.io/api/core/v1"
-
-	"github.com/skein-dev/skein/agent/leader/controller"
+	"github.com/skein-dev/skein/agent/leader/volume/replica/assign"
+	"github.com/skein-dev/skein/agent/leader/volume/replica/capacity"
+	"github.com/skein-dev/skein/agent/leader/volume/replica/conversion"
+	"github.com/skein-dev/skein/agent/leader/volume/replica/failover"
+	"github.com/skein-dev/skein/agent/leader/volume/replica/failoverplan"
+	"github.com/skein-dev/skein/agent/leader/volume/replica/forecast"
+	"github.com/skein-dev/skein/agent/leader/volume/replica/inventory"
+	"github.com/skein-dev/skein/agent/leader/volume/replica/mirrors"
+	"github.com/skein-dev/skein/agent/leader/volume/replica/model"
+	"github.com/skein-dev/skein/agent/leader/volume/replica/moves"
+	"github.com/skein-dev/skein/agent/leader/volume/replica/placement"
+	"github.com/skein-dev/skein/agent/leader/volume/replica/pods"
+	"github.com/skein-dev/skein/agent/leader/volume/replica/reverts"
+	"github.com/skein-dev/skein/agent/leader/volume/replica/snapshots"
+	"github.com/skein-dev/skein/agent/leader/volume/replica/targets"
+	"github.com/skein-dev/skein/agent/leader/volume/replica/txn"
+	"github.com/skein-dev/skein/agent/leader/volume/replica/view"
 	"github.com/skein-dev/skein/agent/object"
-	"github.com/skein-dev/skein/agent/object/storage"
-	"github.com/skein-dev/skein/consensus/state"
-	logv1 "github.com/skein-dev/skein/proto/log/v1"
 )
 
-// A pass is one reconciliation of all volumes, and the transaction that it builds.
+// A pass is one reconciliation of all volumes. Its parts read one view and add to one transaction.
+// Each part uses only those before it.
 type pass struct {
-	// The controller, and the parts of it that most steps use.
-	ctrl    *Controller
-	term    *controller.Term
-	reports *nodeReports
-	memory  *termMemory
+	view *view.View
+	txn  *txn.Txn
 
-	// The input, read when the pass begins.
-	now     time.Time // wall time, for reported timestamps
-	nodes   map[string]*node
-	volumes []*volume
-
-	// The result.
-	ops        []*logv1.Op
-	events     []controller.Event // recorded once ops are committed
-	removed    map[state.Key]bool // the Pods that ops delete
-	nextPassIn time.Duration      // 0 if no step has requested another pass
+	pods        *pods.Stopper
+	targets     *targets.Selector
+	placement   *placement.Placer
+	capacity    *capacity.Sizer
+	planner     *failoverplan.Planner
+	records     *mirrors.Records
+	snapshots   *snapshots.Manager
+	moves       *moves.Mover
+	conversions *conversion.Converter
+	reverts     *reverts.Reverter
+	failover    *failover.Promoter
+	inventory   *inventory.Checker
+	assignments *assign.Builder
 }
+
+// newView returns a view that has read no nodes or volumes.
+func (c *Controller) newView() *view.View { return view.New(c.term, c.volumes, c.reports) }
 
 // newPass returns a pass that has read no nodes or volumes.
 func (c *Controller) newPass() *pass {
-	return &pass{ctrl: c, term: c.term, reports: c.reports, memory: c.memory, now: c.term.Now(), removed: map[state.Key]bool{}}
+	w := c.newView()
+	t := txn.New(c.term, c.memory.txn, w.Now)
+	p := &pass{view: w, txn: t}
+
+	p.pods = &pods.Stopper{View: w, Txn: t, Budgets: c.cfg.Budgets}
+	p.targets = &targets.Selector{View: w, Memory: c.memory.targets, Replacement: c.term.Replacement}
+	p.placement = &placement.Placer{View: w, Txn: t, Targets: p.targets}
+	p.capacity = &capacity.Sizer{View: w, Txn: t}
+	p.planner = &failoverplan.Planner{View: w, Txn: t, Targets: p.targets}
+	p.records = &mirrors.Records{View: w, Txn: t, Planner: p.planner}
+	p.snapshots = &snapshots.Manager{
+		View: w, Txn: t, Memory: c.memory.snapshots, Barriers: c.memory.barriers,
+		Placement: p.placement,
+	}
+	p.moves = &moves.Mover{
+		View: w, Txn: t,
+		Pods: p.pods, Targets: p.targets, Planner: p.planner, Records: p.records,
+	}
+	p.conversions = &conversion.Converter{
+		View: w, Txn: t,
+		Pods: p.pods, Placement: p.placement, Records: p.records,
+	}
+	p.reverts = &reverts.Reverter{
+		View: w, Txn: t,
+		Pods: p.pods, Targets: p.targets, Planner: p.planner, Snapshots: p.snapshots, Moves: p.moves,
+	}
+	p.failover = &failover.Promoter{
+		View: w, Txn: t, Memory: c.memory.failover, AwaitsReturn: c.awaitsReturn,
+		Pods: p.pods, Targets: p.targets, Planner: p.planner, Records: p.records,
+		Snapshots: p.snapshots, Moves: p.moves, Reverts: p.reverts,
+	}
+	p.inventory = &inventory.Checker{View: w, Txn: t, Pods: p.pods, Records: p.records, Reverts: p.reverts}
+	p.assignments = &assign.Builder{View: w, Txn: t, AnyMirrored: &c.anyMirrored}
+	return p
 }
+
+func (c *Controller) awaitsReturn(node string) bool { return c.term.Returns.Defer(node, c.queue) }
 
 // beginPass starts a pass by reading all nodes and all built-in volumes.
 func (c *Controller) beginPass() (*pass, error) {
 	p := c.newPass()
-	p.readNodes()
-	c.expireSuitabilities()
+	if err := p.view.Read(); err != nil {
+		return nil, err
+	}
+	c.memory.targets.Expire(c.nodesChanged.Swap(false))
 
-	for _, row := range c.term.Store.List(object.KindPersistentVolume, "", "") {
-		v, err := c.readVolume(row)
-		if err != nil {
-			return nil, err
+	for _, v := range p.view.Volumes {
+		if v.Ownership.Mirrored {
+			p.records.Read(v)
 		}
-		if v == nil {
-			continue
-		}
-
-		p.volumes = append(p.volumes, v)
-		p.readCovered(v)
-		if v.ownership.Mirrored {
-			p.readMirror(v)
-		}
-		for _, replica := range v.replicas {
-			if n := p.nodes[replica.Node]; n != nil {
-				n.replicas++
+		for _, replica := range v.Replicas {
+			if n := p.view.Nodes[replica.Node]; n != nil {
+				n.Replicas++
 			}
 		}
 	}
-
-	p.formGroups()
 	return p, nil
 }
 
-// steps run in order for each volume. Each sees the previous step's changes, and may modify the
-// volume and add operations and events to the pass. A step requests another pass with
-// [pass.requeueAfter].
-var steps = []func(*pass, *volume) error{
-	(*pass).place,
-	(*pass).checkInventory,
-	(*pass).confirmMirror,
-	(*pass).recordUnconfirmed,
-	(*pass).failoverMirrored,
-	(*pass).failover,
-	(*pass).reserveSpace,
-	(*pass).trackSnapshots,
-	(*pass).revert,
-	(*pass).moveAny,
-	(*pass).chooseReplicas,
-	(*pass).convert,
-	(*pass).recreatePods,
-	(*pass).recordFailoverProblem,
-	(*pass).updateCapacity,
-}
-
-// reconcileVolume runs the steps for a volume, up to the first that fails.
-func (p *pass) reconcileVolume(v *volume) error {
+// reconcileVolume runs the steps for a volume, up to the first that fails. Each step sees the
+// previous step's changes, and may modify the volume and add to the transaction.
+func (p *pass) reconcileVolume(v *model.Volume) error {
+	steps := [...]func(*model.Volume) error{
+		p.inventory.CheckPlaces,
+		p.inventory.CheckMissing,
+		p.inventory.ConfirmMirror,
+		p.failover.RecordUnconfirmed,
+		p.failover.FailOverMirrored,
+		p.failover.FailOverDirectory,
+		p.capacity.ReserveSpace,
+		p.snapshots.Track,
+		p.reverts.Advance,
+		p.moves.Advance,
+		p.placement.Choose,
+		p.conversions.Advance,
+		p.pods.Recreate,
+		p.planner.RecordFailoverProblem,
+		p.capacity.UpdateCapacity,
+	}
 	for _, step := range steps {
-		if err := step(p, v); err != nil {
+		if err := step(v); err != nil {
 			return err
 		}
 	}
 	return nil
-}
-
-// requeueAfter requests another pass within delay.
-func (p *pass) requeueAfter(delay time.Duration) {
-	if p.nextPassIn == 0 || delay < p.nextPassIn {
-		p.nextPassIn = delay
-	}
-}
-
-// event records an event about a volume once the transaction is committed.
-func (p *pass) event(v *volume, eventType, reason, text string) {
-	p.eventAbout(v.subject(), eventType, reason, text)
-}
-
-func (p *pass) eventAbout(subject controller.Subject, eventType, reason, text string) {
-	p.events = append(p.events, controller.NewEvent(subject, eventType, reason, text))
-}
-
-// warnOnce records a warning about why a volume cannot fail over or be converted, unless it repeats
-// the previous one.
-func (p *pass) warnOnce(v *volume, reason, text string) {
-	if p.memory.lastWarning[v.id()] == text {
-		return
-	}
-	p.memory.lastWarning[v.id()] = text
-	p.event(v, corev1.EventTypeWarning, reason, text)
 }
 
 // write adds the operations for all changes to the volumes and to the nodes' assignments.
 func (p *pass) write() error {
-	for _, v := range p.volumes {
-		if v.ownership.Mirrored {
-			p.writeMirror(v)
-		} else if !v.move.Converts() {
-			p.dropMirror(v)
-			if !v.state.AwaitsMirror {
-				v.setThin(false, 0)
+	for _, v := range p.view.Volumes {
+		if v.Ownership.Mirrored {
+			p.records.Write(v)
+		} else if !v.Move.Converts() {
+			p.conversions.DropMirror(v)
+			if !v.State.AwaitsMirror {
+				v.SetThin(false, 0)
 			}
 		}
-		if err := p.putVolume(v); err != nil {
+		if err := p.txn.PutVolume(v); err != nil {
 			return err
 		}
 	}
 
-	p.deleteOrphans(object.KindVolumeState, object.KindPersistentVolume)
-	p.deleteOrphans(object.KindVolumeAssignment, object.KindNode)
-	return p.assign()
+	p.txn.DeleteOrphans(object.KindVolumeState, object.KindPersistentVolume)
+	p.txn.DeleteOrphans(object.KindVolumeAssignment, object.KindNode)
+	return p.assignments.Write()
 }
 
-// putVolume adds the operations that store a volume's working copies.
-func (p *pass) putVolume(v *volume) error {
-	v.state.Move = v.move
-	v.state.Replicas = v.replicas
-	if v.ownership.Mirrored {
-		v.state.Replicas = nil // derived from the mirror record; see readMirror
-	}
-	storage.SetOwnership(v.pv, v.ownership)
+// Forecast returns a Forecast for c, which must be a controller on a snapshot of the cache that is
+// never run. It uses the nodes' reports to the running controller live.
+func (c *Controller) Forecast(live *Controller) (*forecast.Forecast, error) {
+	c.reports.CopyMirrorsFrom(live.reports)
 
-	ops, err := object.PutVolumeState(p.term.Store, p.term.Format(), v.pv, v.state)
-	p.ops = append(p.ops, ops...)
-	return err
-}
-
-// putObject adds the operation that stores an object. version is 0 for a new object.
-func (p *pass) putObject(obj object.Object, version uint64) error {
-	op, err := object.Put(obj, version)
+	p, err := c.beginPass()
 	if err != nil {
-		return err
+		return nil, err
 	}
-	p.ops = append(p.ops, op)
-	return nil
-}
-
-// deleteOrphans deletes the objects of a kind for which no owner of the same name exists.
-func (p *pass) deleteOrphans(kind, ownerKind string) {
-	for _, row := range p.term.Store.List(kind, "", "") {
-		ownerKey := state.Key{Kind: ownerKind, Name: row.Key.Name}
-		if _, exists := p.term.Store.Get(ownerKey); !exists {
-			p.ops = append(p.ops, object.Remove(row, p.term.Now()))
-		}
-	}
-}
-
-// commit commits the transaction, and then records the events.
-func (p *pass) commit(ctx context.Context) error {
-	if _, err := p.term.Commit(ctx, p.ops); err != nil {
-		return err
-	}
-	p.term.Events.Add(p.events...)
-	return nil
+	return forecast.New(forecast.Config{View: p.view, Targets: p.targets, Placement: p.placement, Planner: p.planner}), nil
 }

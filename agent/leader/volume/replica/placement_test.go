@@ -11,7 +11,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/skein-dev/skein/agent/leader/leadertest"
-	"github.com/skein-dev/skein/agent/leader/volume/replica"
+	"github.com/skein-dev/skein/agent/leader/volume/replica/failover"
 	"github.com/skein-dev/skein/agent/object/storage"
 	"github.com/skein-dev/skein/agent/store"
 )
@@ -60,7 +60,7 @@ func TestFailoverThatAntiAffinityBlocksNeedsNode(t *testing.T) {
 		if advice != "if the Pods mount a directory on that node, they must wait for it; otherwise "+storage.AddNodeAdvice {
 			t.Errorf("the advice is %q, want it to add a node", advice)
 		}
-		_, err := d.Leader().FailoverVolume(d.Ctx, leadertest.ClaimKey(claim), replica.NodeIsOff)
+		_, err := d.Leader().FailoverVolume(d.Ctx, leadertest.ClaimKey(claim), failover.NodeIsOff)
 		var refused *store.Error
 		if !errors.As(err, &refused) || !strings.Contains(refused.Hint, storage.AddNodeAdvice) || strings.Contains(refused.Hint, "restore") {
 			t.Fatalf("FailoverVolume() = %#v, want a hint to add a node", err)
@@ -74,7 +74,7 @@ func TestFailoverThatAntiAffinityBlocksNeedsNode(t *testing.T) {
 		if problem := d.VolumeStateOf(claim).FailoverProblem; problem != "" {
 			t.Errorf("with the added node, the volume cannot fail over: %s", problem)
 		}
-		if _, err := d.Leader().FailoverVolume(d.Ctx, leadertest.ClaimKey(claim), replica.NodeIsOff); err != nil {
+		if _, err := d.Leader().FailoverVolume(d.Ctx, leadertest.ClaimKey(claim), failover.NodeIsOff); err != nil {
 			t.Errorf("FailoverVolume() with the added node: %v", err)
 		}
 	})

@@ -1,19 +1,32 @@
 package replica
 
 import (
-	"cmp"
 	"context"
-	"slices"
-	"strings"
+	"errors"
 	"time"
 
-	corev1 "k8s.io/api/core/v1"
-
 	"github.com/skein-dev/skein/agent/leader/controller"
-	"github.com/skein-dev/skein/agent/object"
+	"github.com/skein-dev/skein/agent/leader/volume/replica/model"
+	"github.com/skein-dev/skein/agent/leader/volume/replica/refuse"
 	"github.com/skein-dev/skein/agent/object/storage"
+	"github.com/skein-dev/skein/agent/store"
 	"github.com/skein-dev/skein/consensus/state"
 )
+
+// JoinCut records that a node has reached a stage of a joint cut, and waits until all have.
+func (c *Controller) JoinCut(ctx context.Context, node, id string, stage storage.CutStage) error {
+	return c.memory.barriers.Join(ctx, node, id, stage)
+}
+
+// SnapshotForRelease advances a request, and returns the state of each claim. The mirrored claims with
+// data get one snapshot, and always have the same state. A snapshot that fails is not an error.
+func (c *Controller) SnapshotForRelease(ctx context.Context, req storage.ReleaseSnapshotRequest) (claims []storage.ReleaseClaim, err error) {
+	err = c.commitPass(ctx, func(p *pass) error {
+		claims = p.snapshots.SnapshotClaims(req)
+		return nil
+	})
+	return claims, err
+}
 
 // commitPass is like handleRequest for a request that concerns several groups.
 func (c *Controller) commitPass(ctx context.Context, apply func(*pass) error) error {
@@ -35,37 +48,8 @@ func (c *Controller) commitPass(ctx context.Context, apply func(*pass) error) er
 		if err := p.write(); err != nil {
 			return 0, err
 		}
-		return 0, p.commit(ctx) // the changed VolumeStates trigger the next pass
+		return 0, p.txn.Commit(ctx) // the changed VolumeStates trigger the next pass
 	})
-}
-
-func (p *pass) isBound(claim state.Key) bool {
-	row, exists := p.term.Store.Get(claim)
-	if !exists {
-		return false
-	}
-	decoded, err := object.Decode[corev1.PersistentVolumeClaim](row)
-	return err == nil && decoded.Spec.VolumeName != ""
-}
-
-// releaseSnapshots returns the snapshots that releases have taken of a volume, oldest first. It leaves
-// out those that a user keeps.
-func (v *volume) releaseSnapshots() []storage.Snapshot {
-	return slices.DeleteFunc(slices.Clone(v.state.Mirror.Snapshots), func(s storage.Snapshot) bool {
-		return s.Reason != storage.SnapshotBeforeRelease || s.Phase == storage.SnapshotDeleted || s.KeptByUser()
-	})
-}
-
-// dropReleaseSnapshot deletes a snapshot from all its volumes, unless a revert needs it.
-func (p *pass) dropReleaseSnapshot(snapshot storage.Snapshot, reason string) {
-	volumes := p.volumesListing(snapshot.ID)
-	if slices.ContainsFunc(volumes, func(v *volume) bool { return v.revertNeeds(snapshot.ID) }) {
-		return
-	}
-	for _, v := range volumes {
-		p.markDeleted(v.state.Mirror.Snapshot(snapshot.ID))
-		p.event(v, corev1.EventTypeNormal, "SnapshotDeleted", "deleted snapshot "+snapshot.Name+" because "+reason)
-	}
 }
 
 // RetainReleaseSnapshots records why the snapshots of a namespace's releases are kept, and deletes those
@@ -73,89 +57,71 @@ func (p *pass) dropReleaseSnapshot(snapshot storage.Snapshot, reason string) {
 // deleted one takes over its name.
 func (c *Controller) RetainReleaseSnapshots(ctx context.Context, namespace string, reasons map[string]storage.KeepReason) error {
 	// A pass reads all volumes, and a new leader calls this for every namespace.
-	if c.isRetained(namespace, reasons) {
+	if c.newPass().snapshots.IsRetained(namespace, reasons) {
 		return nil
 	}
 
 	return c.commitPass(ctx, func(p *pass) error {
-		var kept, dropped []storage.Snapshot
-		for _, v := range p.volumes {
-			if v.claimRef().Namespace != namespace || !p.supportsSnapshots(v) {
-				continue
-			}
-			for i := range v.state.Mirror.Snapshots {
-				snapshot := &v.state.Mirror.Snapshots[i]
-				snapshot.KeptAs = cmp.Or(reasons[snapshot.ID], reasons[snapshot.Request])
-			}
-
-			for _, snapshot := range v.releaseSnapshots() {
-				if snapshot.KeptAs != "" {
-					kept = append(kept, snapshot)
-					continue
-				}
-				p.dropReleaseSnapshot(snapshot, "the retention of releases no longer covers it")
-				dropped = append(dropped, snapshot)
-			}
-		}
-
-		for _, snapshot := range kept {
-			p.inheritName(snapshot, dropped)
-		}
+		p.snapshots.RetainForReleases(namespace, reasons)
 		return nil
 	})
 }
 
-// isRetained reports whether RetainReleaseSnapshots is known to have nothing to change.
-func (c *Controller) isRetained(namespace string, reasons map[string]storage.KeepReason) bool {
-	for _, row := range c.volumesPossiblyIn(namespace) {
-		v, err := c.readVolume(row)
+// ReadyForTrial returns why the claims could not have a snapshot and return to it now, or "".
+func (c *Controller) ReadyForTrial(ctx context.Context, namespace string, claims []string) string {
+	release, err := c.term.TakeTurn(ctx)
+	if err != nil {
+		return err.Error()
+	}
+	defer release()
+
+	p, err := c.beginPass()
+	if err != nil {
+		return err.Error()
+	}
+	for _, name := range claims {
+		v, err := p.view.VolumeOfClaim(model.ClaimKey(namespace, name))
+		if err == nil {
+			err = p.reverts.CheckReadyForTrial(v)
+		}
+		if transient, ok := errors.AsType[refuse.TransientError](err); ok {
+			err = transient.Cause
+		}
 		if err != nil {
-			return false
+			return store.Cause(err)
 		}
-		if v == nil || v.state.Mirror == nil {
+	}
+	return ""
+}
+
+// FillingDisk describes a primary that is about to run out of room for one of the claims, or returns "".
+func (c *Controller) FillingDisk(namespace string, claims []string) string {
+	for _, name := range claims {
+		c.term.Cache.Lock()
+		claim := c.term.Cache.Claims[model.ClaimKey(namespace, name)]
+		c.term.Cache.Unlock()
+		if claim == nil {
 			continue
 		}
 
-		for _, snapshot := range v.state.Mirror.Snapshots {
-			if snapshot.KeptAs != cmp.Or(reasons[snapshot.ID], reasons[snapshot.Request]) {
-				return false
-			}
-		}
-		for _, snapshot := range v.releaseSnapshots() {
-			if snapshot.KeptAs == "" {
-				return false
-			}
+		v, _ := c.volumes.FindVolume(claim.Volume) // the next pass reports an error
+		if v != nil && c.newView().IsShortOfRoom(v, v.Owner(), model.MinRoom) {
+			return "node " + v.Owner() + " is running out of disk space for " + v.ClaimName()
 		}
 	}
-	return true
+	return ""
 }
 
-// volumesPossiblyIn returns the PersistentVolumes that are not known to belong to another namespace.
-func (c *Controller) volumesPossiblyIn(namespace string) []*state.Row {
-	all := c.term.Store.List(object.KindPersistentVolume, "", "")
-
-	c.term.Cache.Lock()
-	defer c.term.Cache.Unlock()
-
-	var rows []*state.Row
-	for _, row := range all {
-		cached := c.term.Cache.Volumes[row.Key.Name]
-		if cached == nil || cached.Claim.Namespace == "" || cached.Claim.Namespace == namespace {
-			rows = append(rows, row)
-		}
+// RevertForUndo starts or previews one revert of several groups. A preview makes the same checks. A
+// group whose primary lacks a snapshot first moves to a mirror that has it.
+func (c *Controller) RevertForUndo(ctx context.Context, req storage.UndoRevertRequest) (plan storage.UndoRevertPlan, err error) {
+	err = c.commitPass(ctx, func(p *pass) error {
+		var err error
+		plan, err = p.reverts.RequestUndo(req)
+		return err
+	})
+	if transient, ok := errors.AsType[refuse.TransientError](err); ok {
+		return plan, transient.Cause
 	}
-	return rows
-}
-
-// inheritName removes the suffix that unusedName gave a snapshot because of one that is now dropped.
-func (p *pass) inheritName(snapshot storage.Snapshot, dropped []storage.Snapshot) {
-	for _, earlier := range dropped {
-		volumes := p.volumesListing(snapshot.ID)
-		if !strings.HasPrefix(snapshot.Name, earlier.Name+"-") || namedIn(volumes, earlier.Name) != nil {
-			continue
-		}
-		for _, v := range volumes {
-			v.state.Mirror.Snapshot(snapshot.ID).Name = earlier.Name
-		}
-	}
+	return plan, err
 }

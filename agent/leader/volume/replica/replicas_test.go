@@ -8,7 +8,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/skein-dev/skein/agent/leader/leadertest"
-	"github.com/skein-dev/skein/agent/leader/volume/replica"
+	"github.com/skein-dev/skein/agent/leader/volume/replica/reports"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/storage"
 	"github.com/skein-dev/skein/consensus/state"
@@ -29,12 +29,12 @@ func nodeVolume(w *leadertest.World, node, claim string) (v storage.NodeVolume, 
 }
 
 // reportReplica sends a report as the owner of a claim's volume.
-func reportReplica(w *leadertest.World, claim string, r replica.Report) {
+func reportReplica(w *leadertest.World, claim string, r reports.Report) {
 	w.T.Helper()
 	v := w.VolumeOf(claim)
 	r.Volume = v.Name
 	r.Generation = storage.OwnershipOf(v).Generation
-	if err := w.Leader().ReportVolumes(w.Ctx, storage.VolumeNode(v), []replica.Report{r}); err != nil {
+	if err := w.Leader().ReportVolumes(w.Ctx, storage.VolumeNode(v), []reports.Report{r}); err != nil {
 		w.T.Fatal(err)
 	}
 }
@@ -57,8 +57,8 @@ func TestVolumeGetsReplica(t *testing.T) {
 			t.Errorf("got replica assignment %+v, want it to name the owner and no replicas", v)
 		}
 		moment := time.Now()
-		reportReplica(w, "data", replica.Report{Node: replicaNode, At: moment, Bytes: 7, Files: 2})
-		reportReplica(w, "data", replica.Report{Node: replicaNode, Problem: "its disk is full"})
+		reportReplica(w, "data", reports.Report{Node: replicaNode, At: moment, Bytes: 7, Files: 2})
+		reportReplica(w, "data", reports.Report{Node: replicaNode, Problem: "its disk is full"})
 		w.Settle()
 		if c := replicasOf(w, "data")[0]; !c.At.Equal(moment) || c.Bytes != 7 || c.Files != 2 || c.Problem != "its disk is full" || c.Since.IsZero() {
 			t.Errorf("got replica %+v, want the reported time, size and problem", c)
@@ -75,7 +75,7 @@ func TestIncompleteReplicaIsReportedOnce(t *testing.T) {
 		w.Deploy("db", 1, "db:v1", leadertest.MountClaims("data"))
 		w.Settle()
 		for range 2 {
-			reportReplica(w, "data", replica.Report{Node: replicasOf(w, "data")[0].Node, At: time.Now(), Warning: "an attribute is missing"})
+			reportReplica(w, "data", reports.Report{Node: replicasOf(w, "data")[0].Node, At: time.Now(), Warning: "an attribute is missing"})
 			w.Settle()
 		}
 		if got, c := w.Events("data"), replicasOf(w, "data")[0]; got["ReplicaIncomplete"] != 1 || c.At.IsZero() || c.Problem != "" {
@@ -93,7 +93,7 @@ func TestReplicaReplacedAfterLongOutage(t *testing.T) {
 		w.Deploy("db", 1, "db:v1", leadertest.MountClaims("data"))
 		w.Settle()
 		first := replicasOf(w, "data")[0].Node
-		reportReplica(w, "data", replica.Report{Node: first, At: time.Now()})
+		reportReplica(w, "data", reports.Report{Node: first, At: time.Now()})
 		w.PowerOff(first)
 		time.Sleep(10 * time.Minute)
 		if got := replicasOf(w, "data"); len(got) != 1 || got[0].Node != first {
@@ -104,7 +104,7 @@ func TestReplicaReplacedAfterLongOutage(t *testing.T) {
 		if len(got) != 2 {
 			t.Fatalf("after half an hour: got replicas %+v, want the old one and a new one", got)
 		}
-		reportReplica(w, "data", replica.Report{Node: got[1].Node, At: time.Now()})
+		reportReplica(w, "data", reports.Report{Node: got[1].Node, At: time.Now()})
 		w.Settle()
 		if current := replicasOf(w, "data"); len(current) != 1 || current[0].Node != got[1].Node {
 			t.Errorf("after the new replica completed: got %+v, want only the new replica", current)
@@ -123,7 +123,7 @@ func TestReplicaLeavesFullDisk(t *testing.T) {
 			})
 		},
 		"no room for the changes": func(w *leadertest.World, node string) {
-			reportReplica(w, "data", replica.Report{Node: node, Problem: "no space", Full: true})
+			reportReplica(w, "data", reports.Report{Node: node, Problem: "no space", Full: true})
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -132,14 +132,14 @@ func TestReplicaLeavesFullDisk(t *testing.T) {
 				w.Deploy("db", 1, "db:v1", leadertest.MountClaims("data"))
 				w.Settle()
 				first := replicasOf(w, "data")[0].Node
-				reportReplica(w, "data", replica.Report{Node: first, At: time.Now()})
+				reportReplica(w, "data", reports.Report{Node: first, At: time.Now()})
 				fill(w, first)
 				time.Sleep(5 * time.Second)
 				got := replicasOf(w, "data")
 				if len(got) != 2 {
 					t.Fatalf("got replicas %+v, want the old one and a new one", got)
 				}
-				reportReplica(w, "data", replica.Report{Node: got[1].Node, At: time.Now()})
+				reportReplica(w, "data", reports.Report{Node: got[1].Node, At: time.Now()})
 				w.Settle()
 				if current := replicasOf(w, "data"); len(current) != 1 || current[0].Node == first {
 					t.Errorf("after the new replica completed: got %+v, want only the new replica", current)

@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/skein-dev/skein/agent/leader/leadertest"
-	"github.com/skein-dev/skein/agent/leader/volume/replica"
+	"github.com/skein-dev/skein/agent/leader/volume/replica/failover"
 )
 
 // wantForceOnly checks that a failover of the claim "data" needs --force, and then forces it.
@@ -14,14 +14,14 @@ func (m *mirrorNodes) wantForceOnly() {
 	m.T.Helper()
 	const loss = "an unknown number of writes"
 
-	for _, consent := range []replica.Consent{replica.Preview, replica.NodeIsOff} {
+	for _, consent := range []failover.Consent{failover.Preview, failover.NodeIsOff} {
 		_, err := m.Leader().FailoverVolume(m.Ctx, leadertest.ClaimKey("data"), consent)
 		if err == nil || !strings.Contains(err.Error(), loss) {
 			m.T.Fatalf("FailoverVolume with consent %d = %v, want a refusal with %q", consent, err, loss)
 		}
 	}
 
-	summary, err := m.Leader().FailoverVolume(m.Ctx, leadertest.ClaimKey("data"), replica.Force)
+	summary, err := m.Leader().FailoverVolume(m.Ctx, leadertest.ClaimKey("data"), failover.Force)
 	if err != nil || !strings.Contains(summary, loss) {
 		m.T.Fatalf("forced FailoverVolume = %q, %v; want a summary with %q", summary, err, loss)
 	}
@@ -71,7 +71,7 @@ func TestRestoredPrimaryContinuesOnlyByForce(t *testing.T) {
 		m.PowerOff(mirror)
 		time.Sleep(time.Minute)
 		m.run(time.Second)
-		if _, err := m.Leader().FailoverVolume(m.Ctx, leadertest.ClaimKey("data"), replica.Force); err == nil {
+		if _, err := m.Leader().FailoverVolume(m.Ctx, leadertest.ClaimKey("data"), failover.Force); err == nil {
 			t.Fatal("a copy from the middle of a resync was forced")
 		}
 

@@ -8,7 +8,7 @@ import (
 
 	"github.com/skein-dev/skein/agent/leader"
 	"github.com/skein-dev/skein/agent/leader/leadertest"
-	"github.com/skein-dev/skein/agent/leader/volume/replica"
+	"github.com/skein-dev/skein/agent/leader/volume/replica/failover"
 	"github.com/skein-dev/skein/agent/object/storage"
 	"github.com/skein-dev/skein/internal/storage/mirrorstate"
 )
@@ -142,7 +142,7 @@ func TestMirrorWithoutWayBackDoesNotTakeOverRevert(t *testing.T) {
 		m.run(time.Minute)
 		m.want("data", primary, mirror)
 
-		_, err := m.Leader().FailoverVolume(m.Ctx, leadertest.ClaimKey("data"), replica.NodeIsOff)
+		_, err := m.Leader().FailoverVolume(m.Ctx, leadertest.ClaimKey("data"), failover.NodeIsOff)
 		if want := "lacks the data of default/wal from before its revert"; err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("a failover without force: got %v, want an error with %q", err, want)
 		}
@@ -168,11 +168,11 @@ func TestForcedFailoverDuringRevertReturnsToBeforeResync(t *testing.T) {
 		m.run(time.Minute)
 
 		claim := leadertest.ClaimKey("data")
-		_, err := m.Leader().FailoverVolume(m.Ctx, claim, replica.NodeIsOff)
+		_, err := m.Leader().FailoverVolume(m.Ctx, claim, failover.NodeIsOff)
 		if want := "continues with its data from before"; err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("a failover without force: got %v, want an error with %q", err, want)
 		}
-		if _, err := m.Leader().FailoverVolume(m.Ctx, claim, replica.Force); err != nil {
+		if _, err := m.Leader().FailoverVolume(m.Ctx, claim, failover.Force); err != nil {
 			t.Fatal(err)
 		}
 		m.holdReverts = false

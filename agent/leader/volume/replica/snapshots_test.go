@@ -11,7 +11,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/skein-dev/skein/agent/leader/leadertest"
-	"github.com/skein-dev/skein/agent/leader/volume/replica"
+	"github.com/skein-dev/skein/agent/leader/volume/replica/failover"
 	"github.com/skein-dev/skein/agent/object/storage"
 	"github.com/skein-dev/skein/agent/store"
 	"github.com/skein-dev/skein/internal/storage/mirrorstate"
@@ -335,7 +335,7 @@ func TestForcedFailoverReturnsGroupToBeforeResync(t *testing.T) {
 		m.run(10 * time.Second)
 
 		m.holdReverts = true
-		if _, err := m.Leader().FailoverVolume(m.Ctx, leadertest.ClaimKey("data"), replica.Force); err != nil {
+		if _, err := m.Leader().FailoverVolume(m.Ctx, leadertest.ClaimKey("data"), failover.Force); err != nil {
 			t.Fatal(err)
 		}
 		m.run(10 * time.Second)

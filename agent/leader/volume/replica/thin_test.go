@@ -9,7 +9,7 @@ import (
 	"k8s.io/apimachinery/pkg/api/resource"
 
 	"github.com/skein-dev/skein/agent/leader/leadertest"
-	"github.com/skein-dev/skein/agent/leader/volume/replica"
+	"github.com/skein-dev/skein/agent/leader/volume/replica/reports"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/storage"
 	"github.com/skein-dev/skein/consensus/state"
@@ -49,7 +49,7 @@ func (m *mirrorNodes) deployThin(claims ...string) (primary, mirror string) {
 	for _, claim := range claims {
 		own[m.VolumeOf(claim).Name] = 1
 	}
-	if _, err := m.Leader().PlaceVolumes(primary, replica.Places{Own: own}); err != nil {
+	if _, err := m.Leader().PlaceVolumes(primary, reports.Places{Own: own}); err != nil {
 		m.T.Fatal(err)
 	}
 	m.run(time.Second)
@@ -118,7 +118,7 @@ func TestThinConversionNeedsRoomForTheData(t *testing.T) {
 	withMirrors(t, 3, func(m *mirrorNodes) {
 		m.deployDirectory()
 		owner := m.VolumeNode("data")
-		reportReplica(m.World, "data", replica.Report{Node: replicasOf(m.World, "data")[0].Node, At: time.Now(), Files: 2, Bytes: 3 * gib})
+		reportReplica(m.World, "data", reports.Report{Node: replicasOf(m.World, "data")[0].Node, At: time.Now(), Files: 2, Bytes: 3 * gib})
 		m.run(time.Second)
 		m.reportRoom(owner, 2*gib)
 

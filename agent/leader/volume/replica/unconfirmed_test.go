@@ -12,7 +12,7 @@ import (
 
 	"github.com/skein-dev/skein/agent/leader"
 	"github.com/skein-dev/skein/agent/leader/leadertest"
-	"github.com/skein-dev/skein/agent/leader/volume/replica"
+	"github.com/skein-dev/skein/agent/leader/volume/replica/failover"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/storage"
 	"github.com/skein-dev/skein/agent/store"
@@ -72,7 +72,7 @@ func TestForcedFailoverEndsWaitAfterRecovery(t *testing.T) {
 					m.wantUnconfirmed(claim, &storage.UnconfirmedMirror{Nodes: []string{lost}, To: survivor})
 				}
 
-				_, err := m.Leader().FailoverVolume(m.Ctx, leadertest.ClaimKey("data"), replica.NodeIsOff)
+				_, err := m.Leader().FailoverVolume(m.Ctx, leadertest.ClaimKey("data"), failover.NodeIsOff)
 				refusal, refused := errors.AsType[*store.Error](err)
 				if !refused || !strings.Contains(refusal.Hint, "--node-is-off --force") {
 					t.Fatalf("FailoverVolume without force = %v, want a refusal that suggests it", err)
@@ -81,7 +81,7 @@ func TestForcedFailoverEndsWaitAfterRecovery(t *testing.T) {
 					t.Errorf("got the hint %q; it must suggest starting %s unless that node was removed", refusal.Hint, lost)
 				}
 
-				if _, err := m.Leader().FailoverVolume(m.Ctx, leadertest.ClaimKey("data"), replica.Force); err != nil {
+				if _, err := m.Leader().FailoverVolume(m.Ctx, leadertest.ClaimKey("data"), failover.Force); err != nil {
 					t.Fatal(err)
 				}
 				m.run(20 * time.Second)
@@ -129,7 +129,7 @@ func TestUnusableCopyIsNotOfferedAfterRecovery(t *testing.T) {
 		if wait == nil || !slices.Equal(wait.Nodes, []string{primary}) || wait.To != "" || wait.Problem == "" {
 			t.Errorf("got the wait %+v, want one for %s that a failover cannot end", wait, primary)
 		}
-		if _, err := m.Leader().FailoverVolume(m.Ctx, leadertest.ClaimKey("data"), replica.Force); err == nil {
+		if _, err := m.Leader().FailoverVolume(m.Ctx, leadertest.ClaimKey("data"), failover.Force); err == nil {
 			t.Error("a copy in the middle of a resync was promoted")
 		}
 	})
