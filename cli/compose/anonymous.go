@@ -5,6 +5,8 @@ import (
 	"strings"
 
 	"github.com/compose-spec/compose-go/v2/types"
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/skein-dev/skein/internal/project/mountopts"
 )
@@ -78,7 +80,7 @@ func (p *pod) anonymousVolume(m volumeMount) string {
 		p.setOptions(volume, options)
 		return volume
 	}
-	want := claimSpec{Claim: Claim{Source: source, At: m.at}, annotations: object{mountopts.AnnotationReserve: smallReservation}}
+	want := claimSpec{Claim: Claim{Source: source, At: m.at}, annotations: map[string]string{mountopts.AnnotationReserve: smallReservation}}
 	claim, _ := p.c.addClaim(want)
 	if m.fromImage && !m.inherited {
 		added := &p.c.out.Claims[slices.IndexFunc(p.c.out.Claims, func(c Claim) bool { return c.Name == claim })]
@@ -96,11 +98,10 @@ func InspectedImages(annotations map[string]string) bool {
 }
 
 // ephemeralVolume returns a volume source for a claim that is deleted with its Pod.
-func ephemeralVolume() object {
-	return object{"ephemeral": object{"volumeClaimTemplate": object{
-		"metadata": object{"annotations": object{defaultSizeAnnotation: claimSize, mountopts.AnnotationReserve: smallReservation}},
-		"spec":     localClaimSpec(claimSize),
-	}}}
+func ephemeralVolume() corev1.VolumeSource {
+	annotations := map[string]string{defaultSizeAnnotation: claimSize, mountopts.AnnotationReserve: smallReservation}
+	template := &corev1.PersistentVolumeClaimTemplate{ObjectMeta: metav1.ObjectMeta{Annotations: annotations}, Spec: sizedClaim(corev1.PersistentVolumeClaimSpec{}, claimSize)}
+	return corev1.VolumeSource{Ephemeral: &corev1.EphemeralVolumeSource{VolumeClaimTemplate: template}}
 }
 
 // RenewAnonymousVolumes replaces the anonymous volumes in the spec of a one-off Pod with new ones,
@@ -111,9 +112,7 @@ func RenewAnonymousVolumes(spec, annotations map[string]any) {
 	volumes, _ := spec["volumes"].([]any)
 	for i, volume := range volumes {
 		if name, _ := nestedObject(volume)["name"].(string); options[name].PerReplica {
-			renewed := ephemeralVolume()
-			renewed["name"] = name
-			volumes[i] = renewed
+			volumes[i] = encode(corev1.Volume{Name: name, VolumeSource: ephemeralVolume()})
 		}
 	}
 }

@@ -19,8 +19,8 @@ var authLabels = []string{authURLLabel, "skein.dev/auth-signin", "skein.dev/auth
 
 // authAnnotations returns the annotations for the route with the given suffix. The labels without a
 // suffix are the default for every route, so that adding a route does not bypass the login.
-func (c *converter) authAnnotations(s types.ServiceConfig, labels map[string]string, suffix string) object {
-	annotations := object{}
+func (c *converter) authAnnotations(s types.ServiceConfig, labels map[string]string, suffix string) map[string]string {
+	annotations := map[string]string{}
 	for _, base := range authLabels {
 		key := base + suffix
 		if _, ok := labels[key]; !ok {
@@ -43,9 +43,9 @@ func (c *converter) authAnnotations(s types.ServiceConfig, labels map[string]str
 
 // routeToAuthService lets the router reach the service of the project that auth-url names, if any.
 // It also replaces the service's name with that of its Service.
-func (c *converter) routeToAuthService(annotations object) {
+func (c *converter) routeToAuthService(annotations map[string]string) {
 	const key = nginxPrefix + "auth-url"
-	text, _ := annotations[key].(string)
+	text := annotations[key]
 	u, err := url.Parse(text)
 	if err != nil {
 		return // the cluster reports invalid values

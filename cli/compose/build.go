@@ -26,9 +26,9 @@ type Build struct {
 	Env        []string // KEY=VALUE for the secrets referenced in Flags
 	After      []*Build // builds that must run first because they may produce a base image
 
-	platform  string   // the service's platform key
-	platforms []string // build.platforms
-	selector  object   // the Pod's node selector
+	platform  string            // the service's platform key
+	platforms []string          // build.platforms
+	selector  map[string]string // the Pod's node selector
 }
 
 // planBuilds fills c.builds and assigns an image name to each service that has build but no image.

@@ -11,6 +11,7 @@ import (
 	"strings"
 
 	"github.com/compose-spec/compose-go/v2/types"
+	corev1 "k8s.io/api/core/v1"
 
 	"github.com/skein-dev/skein/internal/project/inplace"
 	"github.com/skein-dev/skein/internal/project/mountopts"
@@ -257,8 +258,8 @@ func (c *converter) externalClaim(key string) string {
 type claimSpec struct {
 	Claim
 	size        string // empty for the default
-	annotations object
-	spec        object // nil for a local volume
+	annotations map[string]string
+	spec        corev1.PersistentVolumeClaimSpec // see sizedClaim
 }
 
 // addClaim adds the claim for a source to the manifest, unless it was already added, and returns
@@ -270,9 +271,7 @@ func (c *converter) addClaim(want claimSpec) (name string, added bool) {
 	}
 	c.out.Claims = append(c.out.Claims, want.Claim)
 	stored := cmp.Or(c.claims.find(want.Name), &StoredClaim{})
-	spec := localClaimSpec(cmp.Or(want.size, stored.Enlarged, claimSize)) // a claim cannot shrink
-	maps.Copy(spec, want.spec)
-	annotations := object{SourceAnnotation: want.Source, defaultSizeAnnotation: claimSize}
+	annotations := map[string]string{SourceAnnotation: want.Source, defaultSizeAnnotation: claimSize}
 	switch {
 	case want.size != "":
 		annotations[defaultSizeAnnotation] = "none"
@@ -280,12 +279,21 @@ func (c *converter) addClaim(want claimSpec) (name string, added bool) {
 		annotations[defaultSizeAnnotation] = stored.Enlarged // a move chose that size, not the user
 	}
 	maps.Copy(annotations, want.annotations)
-	nestedObject(c.put(want.At, "v1", "PersistentVolumeClaim", want.Name, c.claimLabels(), object{"spec": spec}), "metadata")["annotations"] = annotations
+
+	size := cmp.Or(want.size, stored.Enlarged, claimSize) // a claim cannot shrink
+	claim := &corev1.PersistentVolumeClaim{ObjectMeta: c.meta(want.Name, c.claimLabels()), Spec: sizedClaim(want.spec, size)}
+	claim.Annotations = annotations
+	c.put(want.At, "v1", "PersistentVolumeClaim", claim)
 	return want.Name, true
 }
 
-func localClaimSpec(size string) object {
-	return object{"accessModes": []any{"ReadWriteOnce"}, "resources": object{"requests": object{"storage": size}}}
+// sizedClaim returns spec with a size. The access mode defaults to that of a local volume.
+func sizedClaim(spec corev1.PersistentVolumeClaimSpec, size string) corev1.PersistentVolumeClaimSpec {
+	spec.Resources.Requests = corev1.ResourceList{corev1.ResourceStorage: quantity(size)}
+	if spec.AccessModes == nil {
+		spec.AccessModes = []corev1.PersistentVolumeAccessMode{corev1.ReadWriteOnce}
+	}
+	return spec
 }
 
 // nfsClaim adds a claim and a PersistentVolume for a directory on an NFS server.
@@ -298,7 +306,7 @@ func (c *converter) nfsClaim(key string, options types.Options) string {
 	}
 	c.claims.remote[name] = true
 	server := ""
-	var rest []any
+	var rest []string
 	for option := range strings.SplitSeq(options["o"], ",") {
 		if value, ok := strings.CutPrefix(option, "addr="); ok {
 			server = value
@@ -306,15 +314,19 @@ func (c *converter) nfsClaim(key string, options types.Options) string {
 			rest = append(rest, option)
 		}
 	}
-	spec := object{
-		"accessModes": []any{"ReadWriteMany"}, "capacity": object{"storage": claimSize},
-		"nfs": object{"server": server, "path": strings.TrimPrefix(options["device"], ":")}, "claimRef": object{"namespace": c.namespace, "name": name},
-	}
-	put(spec, "mountOptions", rest)
-	c.put(at, "v1", "PersistentVolume", c.namespace+"-"+name, nil, object{"spec": spec})
+
+	modes := []corev1.PersistentVolumeAccessMode{corev1.ReadWriteMany}
+	volume := &corev1.PersistentVolume{ObjectMeta: c.meta(c.namespace+"-"+name, nil), Spec: corev1.PersistentVolumeSpec{
+		AccessModes:  modes,
+		Capacity:     corev1.ResourceList{corev1.ResourceStorage: quantity(claimSize)},
+		ClaimRef:     &corev1.ObjectReference{Namespace: c.namespace, Name: name},
+		MountOptions: rest,
+	}}
+	volume.Spec.NFS = &corev1.NFSVolumeSource{Server: server, Path: strings.TrimPrefix(options["device"], ":")}
+	c.put(at, "v1", "PersistentVolume", volume)
 	c.addClaim(claimSpec{
 		Claim: Claim{Source: source, At: at, legacyName: objectName(key)},
-		spec:  object{"accessModes": []any{"ReadWriteMany"}, "storageClassName": "", "volumeName": c.namespace + "-" + name},
+		spec:  corev1.PersistentVolumeClaimSpec{AccessModes: modes, StorageClassName: new(""), VolumeName: volume.Name},
 	})
 	return name
 }

@@ -4,6 +4,7 @@ import (
 	"slices"
 
 	"github.com/compose-spec/compose-go/v2/types"
+	corev1 "k8s.io/api/core/v1"
 
 	"github.com/skein-dev/skein/internal/project/autoupdate"
 )
@@ -11,11 +12,11 @@ import (
 // command sets the container's entrypoint and arguments. It merges them with the image's as Docker
 // Engine does: an entrypoint discards the image's command, and an empty command is the same as
 // none.
-func (p *pod) command(s types.ServiceConfig, container object) {
+func (p *pod) command(s types.ServiceConfig, container *corev1.Container) {
 	blank := slices.Equal(s.Entrypoint, []string{""})
 	if s.Entrypoint == nil || len(s.Entrypoint) > 0 && !blank {
-		put(container, "command", literals(s.Entrypoint))
-		put(container, "args", literals(s.Command))
+		container.Command = literals(s.Entrypoint)
+		container.Args = literals(s.Command)
 		return
 	}
 	// The file clears the entrypoint. A Kubernetes container cannot have an empty entrypoint, so
@@ -27,7 +28,7 @@ func (p *pod) command(s types.ServiceConfig, container object) {
 	}
 	switch {
 	case len(command) > 0:
-		container["command"] = literals(command)
+		container.Command = literals(command)
 	case image == nil && !blank:
 		p.c.warn(p.at(s, "entrypoint"), "entrypoint cannot be cleared: the image's default command is unknown because the image was not inspected")
 	default:

@@ -2,7 +2,6 @@ package compose
 
 import (
 	"cmp"
-	"maps"
 	"slices"
 	"strconv"
 	"strings"
@@ -39,8 +38,7 @@ func (c *converter) describeContainers() {
 	}
 
 	for _, group := range c.groups() {
-		i := slices.IndexFunc(c.out.Objects, func(o Object) bool { return o.Service == group[0].Name })
-		if i < 0 || isScheduled(group[0]) {
+		if isScheduled(group[0]) {
 			continue
 		}
 
@@ -48,10 +46,7 @@ func (c *converter) describeContainers() {
 		for _, s := range group {
 			containers = append(containers, c.describeContainer(s))
 		}
-		meta := nestedObject(c.out.Objects[i].Fields, "metadata")
-		annotations := object{discovery.AnnotationContainers: discovery.FormatContainers(containers)}
-		maps.Copy(annotations, nestedObject(meta, "annotations"))
-		meta["annotations"] = annotations
+		annotate(c.workloadOf(group[0].Name), discovery.AnnotationContainers, discovery.FormatContainers(containers))
 	}
 }
 

@@ -7,11 +7,12 @@ import (
 	"strings"
 
 	"github.com/compose-spec/compose-go/v2/types"
+	appsv1 "k8s.io/api/apps/v1"
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/skein-dev/skein/internal/project/autoupdate"
 )
-
-type object = map[string]any
 
 // converter builds the objects of one project.
 type converter struct {
@@ -23,6 +24,7 @@ type converter struct {
 	root       string            // root of the local file system
 	fetched    bool              // the Compose file came from a URL
 	builds     map[string]*Build // by service name
+	drafts     []*draft          // the objects so far
 	out        *Manifest
 	refused    []Note
 	images     map[string]*Image // by service name; use converter.image
@@ -78,30 +80,8 @@ func (c *converter) warnUntilFixed(at, format string, args ...any) {
 // PartOf is the label on every object of a project except its Namespace.
 const PartOf = "app.kubernetes.io/part-of"
 
-// put adds an object to the manifest.
-func (c *converter) put(at, apiVersion, kind, name string, labels object, rest object) object {
-	meta := object{"name": name}
-	if kind != "Namespace" {
-		meta["namespace"] = c.namespace
-	}
-	if len(labels) > 0 {
-		meta["labels"] = labels
-	}
-	fields := object{"apiVersion": apiVersion, "kind": kind, "metadata": meta}
-	for key, value := range rest {
-		fields[key] = value
-	}
-	c.out.Objects = append(c.out.Objects, Object{Fields: fields, At: at})
-	return fields
-}
-
-// markWorkload marks the most recently added object as the workload that runs s.
-func (c *converter) markWorkload(s types.ServiceConfig) {
-	c.out.Objects[len(c.out.Objects)-1].Service = s.Name
-}
-
-func (c *converter) labels(app string) object {
-	labels := object{PartOf: c.namespace}
+func (c *converter) labels(app string) map[string]string {
+	labels := map[string]string{PartOf: c.namespace}
 	if app != "" {
 		labels["app"] = app
 	}
@@ -109,7 +89,9 @@ func (c *converter) labels(app string) object {
 }
 
 // claimLabels returns the labels of a claim.
-func (c *converter) claimLabels() object { return object{PartOf: c.namespace, Component: Data} }
+func (c *converter) claimLabels() map[string]string {
+	return map[string]string{PartOf: c.namespace, Component: Data}
+}
 
 func (c *converter) convert() {
 	c.mounted = map[string]string{}
@@ -122,9 +104,8 @@ func (c *converter) convert() {
 		c.refuse("", "set a project name with -p", "the project has no name")
 		return
 	}
-	namespace := c.put(c.sources.at("name"), "v1", "Namespace", c.namespace, nil, nil)
-	annotations := object{FileAnnotation: c.out.Source}
-	namespace["metadata"] = object{"name": c.namespace, "annotations": annotations}
+	annotations := map[string]string{FileAnnotation: c.out.Source}
+	c.put(c.sources.at("name"), "v1", "Namespace", &corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: c.namespace, Annotations: annotations}})
 	c.checkKeys()
 	if len(c.project.Services) == 0 {
 		hint := ""
@@ -160,6 +141,7 @@ func (c *converter) convert() {
 	c.bindJobsToData()
 	c.versionFiles()
 	c.addUpdateRecords()
+	c.finish()
 	for _, name := range c.project.ServiceNames() {
 		c.out.services = append(c.out.services, objectName(name))
 	}
@@ -233,44 +215,57 @@ func (c *converter) groups() [][]types.ServiceConfig {
 func (c *converter) workload(group []types.ServiceConfig) {
 	first := group[0]
 	app := objectName(first.Name)
-	at := c.sources.at("services", first.Name)
 	p := &pod{
-		c: c, app: app, group: group, volumes: map[string]object{}, annotations: object{}, labels: c.labels(app), selector: object{}, security: object{},
-		overIPv4: map[string]bool{},
+		c: c, app: app, group: group, volumes: map[string]corev1.VolumeSource{}, labels: c.labels(app),
+		annotations: map[string]string{}, selector: map[string]string{}, overIPv4: map[string]bool{},
 	}
 	for _, s := range group {
 		c.checkRestart(s)
 		p.add(s)
 	}
 	spec := p.spec()
-	p.recordPlaced(spec)
-	if p.nodePaths {
-		c.out.hostPathSpecs = append(c.out.hostPathSpecs, spec)
-	}
-	template := object{"metadata": p.meta(), "spec": spec}
-	if isScheduled(first) {
-		c.cronJob(first, app, template)
+	p.recordPlaced()
+	template := corev1.PodTemplateSpec{ObjectMeta: metav1.ObjectMeta{Labels: p.labels, Annotations: p.annotations}, Spec: spec}
+
+	switch {
+	case isScheduled(first):
+		c.cronJob(p, template)
 		return
+	case c.runsOnce(first):
+		c.job(p, template)
+	case isGlobal(first):
+		c.daemonSet(p, template)
+	default:
+		c.deployment(p, template)
 	}
-	if c.runsOnce(first) {
-		c.job(group, app, template)
-		c.expose(p)
-		return
-	}
-	spec = object{"selector": object{"matchLabels": object{"app": app}}, "template": template}
-	kind := "DaemonSet"
-	if first.Deploy == nil || first.Deploy.Mode != "global" {
-		kind = "Deployment"
-		if first.Scale != nil || first.Deploy != nil && first.Deploy.Replicas != nil {
-			spec["replicas"] = first.GetScale() // otherwise omit it, so that apply preserves "skein scale"
-		}
-		put(spec, "strategy", p.updateStrategy(first))
-		p.recordOutage(nestedObject(spec, "strategy"))
-	}
-	fields := c.put(at, "apps/v1", kind, app, c.labels(app), object{"spec": spec})
-	annotateFailureAction(fields, first)
-	c.markWorkload(first)
 	c.expose(p)
+}
+
+func (c *converter) daemonSet(p *pod, template corev1.PodTemplateSpec) {
+	set := &appsv1.DaemonSet{
+		ObjectMeta: c.meta(p.app, c.labels(p.app)),
+		Spec:       appsv1.DaemonSetSpec{Selector: selecting("app", p.app), Template: template},
+	}
+	c.put(p.at(p.group[0]), "apps/v1", "DaemonSet", set).markWorkload(p, &set.Spec.Template)
+}
+
+func (c *converter) deployment(p *pod, template corev1.PodTemplateSpec) {
+	s := p.group[0]
+	deployment := &appsv1.Deployment{
+		ObjectMeta: c.meta(p.app, c.labels(p.app)),
+		Spec:       appsv1.DeploymentSpec{Selector: selecting("app", p.app), Template: template, Strategy: p.updateStrategy(s)},
+	}
+	if setsReplicas(s) { // otherwise omit them, so that apply preserves "skein scale"
+		deployment.Spec.Replicas = new(toInt32(s.GetScale()))
+	}
+	annotateFailureAction(deployment, s)
+	p.recordOutage(deployment.Spec.Strategy)
+	c.put(p.at(s), "apps/v1", "Deployment", deployment).markWorkload(p, &deployment.Spec.Template)
+}
+
+// selecting returns a selector for one label.
+func selecting(key, value string) *metav1.LabelSelector {
+	return &metav1.LabelSelector{MatchLabels: map[string]string{key: value}}
 }
 
 // FileAnnotation records on the Namespace which file the project was applied from. Compose uses the

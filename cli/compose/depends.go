@@ -4,6 +4,8 @@ import (
 	"slices"
 	"strings"
 
+	corev1 "k8s.io/api/core/v1"
+
 	"github.com/skein-dev/skein/internal/project/autoupdate"
 	"github.com/skein-dev/skein/internal/project/depgraph"
 )
@@ -59,20 +61,18 @@ func (c *converter) linkDependencies() {
 }
 
 // templateVersion returns the values whose change restarts the dependents of a workload.
-func (c *converter) templateVersion(workload Object, template object) []any {
-	return c.keyed(workload.Service, template, c.out.mountedData(workload))
+func (c *converter) templateVersion(workload *draft, template *corev1.PodTemplateSpec) []any {
+	return c.keyed(workload.service, encode(template), c.mountedData(workload))
 }
 
 func (c *converter) annotateDependencies() {
 	versions := map[string]string{} // computed first, because the loop below changes the templates
-	for _, o := range c.out.Objects {
-		if o.Service != "" {
-			versions[o.Service] = hash(c.templateVersion(o, o.Template())...)
-		}
+	for _, w := range c.workloads() {
+		versions[w.service] = hash(c.templateVersion(w, w.template)...)
 	}
-	for _, o := range c.out.Objects {
+	for _, w := range c.workloads() {
 		var entries, restartWith []string
-		for _, d := range c.out.dependencies[o.Service] {
+		for _, d := range c.out.dependencies[w.service] {
 			entry := objectName(d.On)
 			if d.Restart {
 				entry = entry + ":restart"
@@ -83,19 +83,12 @@ func (c *converter) annotateDependencies() {
 
 		slices.Sort(entries)
 		if len(entries) > 0 {
-			annotate(nestedObject(o.Fields, "metadata"), DependsOnAnnotation, strings.Join(slices.Compact(entries), ","))
+			annotate(w, DependsOnAnnotation, strings.Join(slices.Compact(entries), ","))
 		}
-		if len(restartWith) > 0 && !o.IsJob() && !o.IsScheduled() {
-			annotate(nestedObject(o.Fields, "spec", "template", "metadata"), restartWithAnnotation, hash(restartWith))
+		if len(restartWith) > 0 && !w.runsToCompletion() {
+			annotate(w.template, restartWithAnnotation, hash(restartWith))
 		}
 	}
-}
-
-func annotate(metadata object, key, value string) {
-	if nestedObject(metadata, "annotations") == nil {
-		metadata["annotations"] = object{}
-	}
-	nestedObject(metadata, "annotations")[key] = value
 }
 
 func hash(values ...any) string { return autoupdate.Hash(values...) }

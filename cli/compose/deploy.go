@@ -1,18 +1,18 @@
 package compose
 
 import (
-	"fmt"
 	"math"
 	"strconv"
 
 	"github.com/compose-spec/compose-go/v2/types"
+	appsv1 "k8s.io/api/apps/v1"
+	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/util/intstr"
 )
 
 // resources returns the limits and requests of a container. As in Docker, setting a limit does not
 // reserve any resources.
-func (p *pod) resources(s types.ServiceConfig) object {
-	limits := object{}
-	requests := object{}
+func (p *pod) resources(s types.ServiceConfig) corev1.ResourceRequirements {
 	cpu := float64(s.CPUS)
 	memory := s.MemLimit
 	reserved := s.MemReservation
@@ -41,19 +41,26 @@ func (p *pod) resources(s types.ServiceConfig) object {
 	if s.MemSwapLimit != 0 && memory > 0 && s.MemSwapLimit != memory {
 		p.c.warn(p.at(s, "memswap_limit"), "memswap_limit is ignored: a container with a memory limit gets no swap")
 	}
-	put(requests, "cpu", millis(weight))
-	put(limits, "cpu", millis(cpu))
-	put(limits, "memory", quantity(memory))
-	put(requests, "memory", quantity(reserved))
-	for name := range limits {
-		if requests[name] == nil {
-			requests[name] = "0"
+
+	out := corev1.ResourceRequirements{Limits: resourceList(cpu, memory), Requests: resourceList(weight, reserved)}
+	for name := range out.Limits {
+		if _, requested := out.Requests[name]; !requested {
+			out.Requests[name] = quantity("0")
 		}
 	}
-	out := object{}
-	put(out, "limits", limits)
-	put(out, "requests", requests)
 	return out
+}
+
+// resourceList returns the amounts that are positive. cpu is in cores.
+func resourceList(cpu float64, memory types.UnitBytes) corev1.ResourceList {
+	list := corev1.ResourceList{}
+	if cpu > 0 {
+		list[corev1.ResourceCPU] = quantity(strconv.Itoa(int(math.Ceil(cpu*1000))) + "m")
+	}
+	if memory > 0 {
+		list[corev1.ResourceMemory] = quantity(formatBytes(memory))
+	}
+	return list
 }
 
 // cpuWeight returns the CPU request, in cores, that corresponds to cpu_shares. A node divides CPU
@@ -73,14 +80,8 @@ func (p *pod) cpuWeight(s types.ServiceConfig) float64 {
 	return 0
 }
 
-func millis(cpu float64) string {
-	if cpu <= 0 {
-		return ""
-	}
-	return strconv.Itoa(int(math.Ceil(cpu*1000))) + "m"
-}
-
-func quantity(n types.UnitBytes) string {
+// formatBytes returns n as the text of a quantity, or "" if n is not positive.
+func formatBytes(n types.UnitBytes) string {
 	for _, unit := range []struct {
 		size types.UnitBytes
 		name string
@@ -98,7 +99,7 @@ func quantity(n types.UnitBytes) string {
 // checkDeploy warns about deploy keys that the Pod's workload cannot honor.
 func (p *pod) checkDeploy(s types.ServiceConfig) {
 	first := p.group[0]
-	if s.GetScale() != first.GetScale() && (s.Scale != nil || s.Deploy != nil && s.Deploy.Replicas != nil) {
+	if s.GetScale() != first.GetScale() && setsReplicas(s) {
 		at := p.at(s, "deploy", "replicas")
 		if s.Scale != nil {
 			at = p.at(s, "scale")
@@ -121,24 +122,28 @@ func (p *pod) checkDeploy(s types.ServiceConfig) {
 }
 
 // updateStrategy returns the strategy for replacing the Pods of a service.
-func (p *pod) updateStrategy(s types.ServiceConfig) object {
+func (p *pod) updateStrategy(s types.ServiceConfig) appsv1.DeploymentStrategy {
 	if p.recreates() {
-		return object{"type": "Recreate"}
+		return appsv1.DeploymentStrategy{Type: appsv1.RecreateDeploymentStrategyType}
 	}
-	if s.Deploy == nil || s.Deploy.UpdateConfig == nil {
-		// As in Docker, a container stops before its replacement starts.
-		return object{"type": "RollingUpdate", "rollingUpdate": object{"maxSurge": 0, "maxUnavailable": 1}}
+
+	// As in Docker, a container stops before its replacement starts, unless the file sets the order.
+	rolling := &appsv1.RollingUpdateDeployment{MaxSurge: new(intstr.FromInt32(0)), MaxUnavailable: new(parallelism(s))}
+	if updateOrder(s) == startFirst {
+		rolling.MaxSurge, rolling.MaxUnavailable = rolling.MaxUnavailable, rolling.MaxSurge
 	}
-	var count any = 1
-	if n := s.Deploy.UpdateConfig.Parallelism; n != nil && *n == 0 {
-		count = "100%"
-	} else if n != nil {
-		count = int(min(*n, math.MaxInt32))
+	return appsv1.DeploymentStrategy{Type: appsv1.RollingUpdateDeploymentStrategyType, RollingUpdate: rolling}
+}
+
+// parallelism returns how many replicas of a service are replaced at a time.
+func parallelism(s types.ServiceConfig) intstr.IntOrString {
+	if s.Deploy == nil || s.Deploy.UpdateConfig == nil || s.Deploy.UpdateConfig.Parallelism == nil {
+		return intstr.FromInt32(1)
 	}
-	if s.Deploy.UpdateConfig.Order == startFirst {
-		return object{"type": "RollingUpdate", "rollingUpdate": object{"maxSurge": count, "maxUnavailable": 0}}
+	if n := *s.Deploy.UpdateConfig.Parallelism; n > 0 {
+		return intstr.FromInt32(int32(min(n, math.MaxInt32)))
 	}
-	return object{"type": "RollingUpdate", "rollingUpdate": object{"maxSurge": 0, "maxUnavailable": count}}
+	return intstr.FromString("100%")
 }
 
 // failureActionAnnotation makes an update of a Deployment fail as soon as a new Pod is unhealthy.
@@ -146,19 +151,11 @@ const failureActionAnnotation = "compose.skein.dev/failure-action"
 
 // annotateFailureAction records an explicit "failure_action: rollback" on the Deployment of s. The
 // Pod template is not affected, so the setting restarts nothing.
-func annotateFailureAction(workload object, s types.ServiceConfig) {
-	if workload["kind"] != "Deployment" || s.Deploy == nil || s.Deploy.UpdateConfig == nil {
+func annotateFailureAction(deployment *appsv1.Deployment, s types.ServiceConfig) {
+	if s.Deploy == nil || s.Deploy.UpdateConfig == nil {
 		return
 	}
 	if action := s.Deploy.UpdateConfig.FailureAction; action == "rollback" {
-		annotate(nestedObject(workload, "metadata"), failureActionAnnotation, action)
+		annotate(deployment, failureActionAnnotation, action)
 	}
-}
-
-func anySlice(list []string) []any {
-	var out []any
-	for _, text := range list {
-		out = append(out, fmt.Sprint(text))
-	}
-	return out
 }

@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/compose-spec/compose-go/v2/types"
+	corev1 "k8s.io/api/core/v1"
 
 	"github.com/skein-dev/skein/internal/project/discovery"
 )
@@ -164,7 +165,7 @@ func (c *converter) usesDiscovery() bool {
 }
 
 // engineSocketMount mounts the discovery socket in place of a container engine's, or skips the mount.
-func (p *pod) engineSocketMount(m volumeMount, source string) object {
+func (p *pod) engineSocketMount(m volumeMount, source string) *corev1.VolumeMount {
 	const skipped = "%s is not mounted: nodes have no Docker engine for %s to connect to"
 	if path.Base(source) == "containerd.sock" {
 		p.c.warn(m.at, skipped, source, m.owner.Name)
@@ -193,9 +194,9 @@ func (p *pod) engineSocketMount(m volumeMount, source string) object {
 	}
 
 	// The mount is always read-only, which does not keep a program from connecting.
-	volume := p.volume("discovery-socket", object{"emptyDir": object{}})
+	volume := p.volume("discovery-socket", corev1.VolumeSource{EmptyDir: &corev1.EmptyDirVolumeSource{}})
 	p.annotations[discovery.AnnotationSocket] = volume
-	return object{"name": volume, "mountPath": m.Target, "readOnly": true}
+	return &corev1.VolumeMount{Name: volume, MountPath: m.Target, ReadOnly: true}
 }
 
 // checkDiscoveryKey runs after the conversion of the mounts.

@@ -8,6 +8,8 @@ import (
 	"maps"
 	"slices"
 	"strings"
+
+	corev1 "k8s.io/api/core/v1"
 )
 
 // An EnvStore gives the converter access to the variables that a project has in the cluster.
@@ -210,8 +212,9 @@ func (c *converter) addRecord(exposed []string) {
 	c.out.writtenRecord = record
 
 	inputs, _ := json.Marshal(record) // strings always encode
-	data := encodeSecretData(map[string]string{recordKeyKey: e.key, recordInputsKey: string(inputs)})
-	c.put(c.sources.at(), "v1", secretKind.kind, RecordName, c.envLabels(EnvRecord), object{"data": data})
+	data := map[string][]byte{recordKeyKey: []byte(e.key), recordInputsKey: inputs}
+	c.put(c.sources.at(), "v1", secretKind.kind, &corev1.Secret{ObjectMeta: c.meta(RecordName, c.envLabels(EnvRecord)), Data: data})
+	c.finish()
 }
 
 // record returns the inputs to store. If values are taken from the cluster, this machine may not have

@@ -2,7 +2,6 @@ package compose
 
 import (
 	"cmp"
-	"encoding/base64"
 	"fmt"
 	"io/fs"
 	"os"
@@ -14,6 +13,8 @@ import (
 	"unicode/utf8"
 
 	"github.com/compose-spec/compose-go/v2/types"
+	corev1 "k8s.io/api/core/v1"
+
 	"github.com/skein-dev/skein/internal/project/mountopts"
 )
 
@@ -35,7 +36,7 @@ func (c *converter) relative(source string) string {
 }
 
 // file mounts a single local file by storing it in a Secret or ConfigMap, as kind specifies.
-func (p *pod) file(source, at string, mount object, kind fileKind) object {
+func (p *pod) file(source, at string, mount *corev1.VolumeMount, kind fileKind) *corev1.VolumeMount {
 	file, err := readFile(source)
 	if err != nil {
 		p.c.refuse(at, "", "%s", err)
@@ -49,20 +50,20 @@ func (p *pod) file(source, at string, mount object, kind fileKind) object {
 }
 
 // mountFile is like file for contents that have been read.
-func (p *pod) mountFile(file configFile, source, at string, mount object, kind fileKind) object {
+func (p *pod) mountFile(file configFile, source, at string, mount *corev1.VolumeMount, kind fileKind) *corev1.VolumeMount {
 	file.key = fileKey(filepath.Base(source))
 	file.path = file.key
 	name := p.c.files(source, at, []configFile{file}, kind)
-	mount["name"] = p.volume(name, kind.source(name, object{"defaultMode": file.mode}))
-	mount["subPath"] = file.key
-	p.recordOwner(mount["name"], file)
+	mount.Name = p.volume(name, kind.source(name, file.mode, nil))
+	mount.SubPath = file.key
+	p.recordOwner(mount.Name, file)
 	return mount
 }
 
 type configFile struct {
 	key, path string // path is relative to the directory
 	text      []byte
-	mode      int
+	mode      int32
 	uid, gid  uint32 // owner
 }
 
@@ -90,10 +91,10 @@ func readFile(name string) (file configFile, err error) {
 // fileMode returns the mode that a file gets in a container. World-readable modes are normalized so
 // that they do not depend on the umask of the checkout. Otherwise, applying the same files from
 // another checkout would restart the service.
-func fileMode(mode fs.FileMode) int {
+func fileMode(mode fs.FileMode) int32 {
 	switch {
 	case mode&0o004 == 0:
-		return int(mode.Perm())
+		return int32(mode.Perm())
 	case mode&0o111 != 0:
 		return 0o755
 	default:
@@ -107,12 +108,12 @@ const fileOwners = "compose.skein.dev/file-owners"
 
 // recordOwner records the owner of a volume's files if any of them is not world-readable. One entry
 // applies to all files of the volume.
-func (p *pod) recordOwner(volume any, files ...configFile) {
+func (p *pod) recordOwner(volume string, files ...configFile) {
 	i := slices.IndexFunc(files, configFile.private)
 	if i < 0 {
 		return
 	}
-	existing, _ := p.annotations[fileOwners].(string)
+	existing := p.annotations[fileOwners]
 	list := strings.Split(existing, ",")
 	if existing == "" {
 		list = nil
@@ -168,19 +169,19 @@ func smallFiles(dir string, nested []Nested) (files []configFile, ok bool) {
 	return files, err == nil && len(files)+len(nested) > 0
 }
 
-func items(files []configFile) []any {
-	var out []any
+func items(files []configFile) []corev1.KeyToPath {
+	var out []corev1.KeyToPath
 	for _, f := range files {
-		item := object{"key": f.key, "path": f.path}
+		item := corev1.KeyToPath{Key: f.key, Path: f.path}
 		if f.mode != defaultMode(files) {
-			item["mode"] = f.mode
+			item.Mode = new(f.mode)
 		}
 		out = append(out, item)
 	}
 	return out
 }
 
-func defaultMode(files []configFile) int {
+func defaultMode(files []configFile) int32 {
 	if len(files) == 0 {
 		return 0o644
 	}
@@ -210,7 +211,7 @@ func (c *converter) files(path, at string, files []configFile, kind fileKind) st
 	if kind == secretKind {
 		c.out.Files = append(c.out.Files, name)
 	}
-	c.put(at, "v1", kind.kind, name, c.labels(""), kind.data(files))
+	c.putFiles(at, kind, name, files...)
 	return name
 }
 
@@ -277,7 +278,7 @@ func distance(a, b string) int {
 }
 
 // secret mounts one of the project's secrets as a file.
-func (p *pod) secret(s types.ServiceConfig, ref types.FileReferenceConfig) object {
+func (p *pod) secret(s types.ServiceConfig, ref types.FileReferenceConfig) *corev1.VolumeMount {
 	defined := types.FileObjectConfig(p.c.project.Secrets[ref.Source])
 	target := ref.Target
 	if target == "" {
@@ -290,7 +291,7 @@ func (p *pod) secret(s types.ServiceConfig, ref types.FileReferenceConfig) objec
 }
 
 // config mounts one of the project's configs as a file.
-func (p *pod) config(s types.ServiceConfig, ref types.FileReferenceConfig) object {
+func (p *pod) config(s types.ServiceConfig, ref types.FileReferenceConfig) *corev1.VolumeMount {
 	defined := types.FileObjectConfig(p.c.project.Configs[ref.Source])
 	target := ref.Target
 	if target == "" {
@@ -300,41 +301,44 @@ func (p *pod) config(s types.ServiceConfig, ref types.FileReferenceConfig) objec
 }
 
 // fileKind describes the Kubernetes kind that a Compose secret or config is converted to.
-type fileKind struct{ kind, section, volume, name, create string }
+type fileKind struct{ kind, section, volume, create string }
 
 // source returns a volume source that mounts the named object.
-func (k fileKind) source(name string, fields object) object {
-	fields[k.name] = name
-	return object{k.volume: fields}
+func (k fileKind) source(name string, mode int32, items []corev1.KeyToPath) corev1.VolumeSource {
+	if k == secretKind {
+		return corev1.VolumeSource{Secret: &corev1.SecretVolumeSource{SecretName: name, DefaultMode: &mode, Items: items}}
+	}
+	source := &corev1.ConfigMapVolumeSource{DefaultMode: &mode, Items: items}
+	source.Name = name
+	return corev1.VolumeSource{ConfigMap: source}
 }
 
-// data returns the data fields of an object that holds files. A Secret's data is always
-// base64-encoded.
-func (k fileKind) data(files []configFile) object {
-	data := object{}
-	binary := object{}
+// putFiles adds a Secret or ConfigMap that holds files.
+func (c *converter) putFiles(at string, kind fileKind, name string, files ...configFile) {
+	text := map[string]string{}
+	binary := map[string][]byte{}
 	for _, f := range files {
-		switch {
-		case k == secretKind:
-			data[f.key] = base64.StdEncoding.EncodeToString(f.text)
-		case isText(f.text):
-			data[f.key] = string(f.text)
-		default:
-			binary[f.key] = base64.StdEncoding.EncodeToString(f.text)
+		if kind == configKind && isText(f.text) {
+			text[f.key] = string(f.text)
+		} else {
+			binary[f.key] = f.text
 		}
 	}
-	out := object{}
-	put(out, "data", data)
-	put(out, "binaryData", binary)
-	return out
+
+	meta := c.meta(name, c.labels(""))
+	if kind == secretKind {
+		c.put(at, "v1", kind.kind, &corev1.Secret{ObjectMeta: meta, Data: binary})
+	} else {
+		c.put(at, "v1", kind.kind, &corev1.ConfigMap{ObjectMeta: meta, Data: text, BinaryData: binary})
+	}
 }
 
 var (
-	secretKind = fileKind{"Secret", "secrets", "secret", "secretName", "secret generic"}
-	configKind = fileKind{"ConfigMap", "configs", "configMap", "name", "configmap"}
+	secretKind = fileKind{"Secret", "secrets", "secret", "secret generic"}
+	configKind = fileKind{"ConfigMap", "configs", "configMap", "configmap"}
 )
 
-func (p *pod) fileObject(s types.ServiceConfig, ref types.FileReferenceConfig, defined types.FileObjectConfig, kind fileKind, target string) object {
+func (p *pod) fileObject(s types.ServiceConfig, ref types.FileReferenceConfig, defined types.FileObjectConfig, kind fileKind, target string) *corev1.VolumeMount {
 	at := p.c.sources.at(kind.section, ref.Source)
 	name := p.c.fileObjectName(kind, ref.Source)
 	key := fileKey(ref.Source)
@@ -353,7 +357,7 @@ func (p *pod) fileObject(s types.ServiceConfig, ref types.FileReferenceConfig, d
 		file.mode = fileMode(info.Mode()) // Docker Compose bind-mounts the file, which keeps its mode
 	}
 	if ref.Mode != nil {
-		file.mode = int(*ref.Mode)
+		file.mode = toInt32(*ref.Mode)
 	}
 	var uidOK, gidOK bool
 	file.uid, uidOK = parseID(ref.UID)
@@ -366,13 +370,13 @@ func (p *pod) fileObject(s types.ServiceConfig, ref types.FileReferenceConfig, d
 	if explicit { // a volume has one owner, so use a separate volume for each
 		volume = uniqueName(volume, fmt.Sprint(name, ":", file.uid, ":", file.gid))
 	}
-	volume = p.volume(volume, kind.source(name, object{"defaultMode": file.mode}))
+	volume = p.volume(volume, kind.source(name, file.mode, nil))
 	if explicit {
 		p.setOptions(volume, mountopts.Options{UID: &file.uid, GID: &file.gid})
 	} else {
 		p.recordOwner(volume, file)
 	}
-	mount := object{"name": volume, "mountPath": target, "subPath": key, "readOnly": true}
+	mount := &corev1.VolumeMount{Name: volume, MountPath: target, SubPath: key, ReadOnly: true}
 	if defined.External {
 		p.c.external(at, strings.ToLower(kind.kind), name, strings.TrimSuffix(kind.section, "s")+" "+ref.Source,
 			fmt.Sprintf("skein create %s %s --from-file %s=FILE", kind.create, name, key))
@@ -382,7 +386,7 @@ func (p *pod) fileObject(s types.ServiceConfig, ref types.FileReferenceConfig, d
 	file.text, ok = p.c.contents(ref.Source, defined, at)
 	if id := kind.kind + "/" + name; ok && !p.c.objects[id] {
 		p.c.objects[id] = true
-		p.c.put(at, "v1", kind.kind, name, p.c.labels(""), kind.data([]configFile{file}))
+		p.c.putFiles(at, kind, name, file)
 	}
 	return mount
 }

@@ -2,12 +2,12 @@ package compose
 
 import (
 	"cmp"
-	"maps"
 	"math"
 	"strings"
 	"time"
 
 	"github.com/compose-spec/compose-go/v2/types"
+	corev1 "k8s.io/api/core/v1"
 
 	"github.com/skein-dev/skein/internal/project/autoupdate"
 )
@@ -67,7 +67,7 @@ func (h *Healthcheck) maxDuration() time.Duration {
 
 // probe returns the readiness probe of a service, or nil. As in Docker, a failing check never
 // restarts the container.
-func (p *pod) probe(s types.ServiceConfig) object {
+func (p *pod) probe(s types.ServiceConfig) *corev1.Probe {
 	h := p.c.healthcheck(s)
 	if h == nil {
 		return nil
@@ -77,16 +77,18 @@ func (p *pod) probe(s types.ServiceConfig) object {
 	case "CMD":
 		command = literals(h.Test[1:])
 	case "CMD-SHELL":
-		command = []any{"/bin/sh", "-c", strings.Join(h.Test[1:], " ")}
+		command = []string{"/bin/sh", "-c", strings.Join(h.Test[1:], " ")}
 	}
 	if len(command) == 0 {
 		p.c.refuse(p.at(s, "healthcheck", "test"), "", "the healthcheck test is empty")
 		return nil
 	}
 	p.annotations[healthAnnotation+objectName(s.Name)] = h.StartPeriod.String() + "," + h.StartInterval.String()
-	interval, timeout := types.Duration(h.Interval), types.Duration(h.Timeout)
-	return object{
-		"exec": object{"command": command}, "periodSeconds": seconds(&interval), "timeoutSeconds": seconds(&timeout), "failureThreshold": int(h.Retries),
+	return &corev1.Probe{
+		ProbeHandler:     corev1.ProbeHandler{Exec: &corev1.ExecAction{Command: command}},
+		PeriodSeconds:    toInt32(seconds(h.Interval)),
+		TimeoutSeconds:   toInt32(seconds(h.Timeout)),
+		FailureThreshold: toInt32(h.Retries),
 	}
 }
 
@@ -112,18 +114,16 @@ func (c *converter) checkHealthy(s types.ServiceConfig) {
 // addIfInit adds container as an init container if another service in the same Pod waits for s to
 // become healthy or to complete. For example, a program whose traffic goes through a VPN must not
 // start before the VPN is up. It reports whether the container was added.
-func (p *pod) addIfInit(s types.ServiceConfig, container object) bool {
+func (p *pod) addIfInit(s types.ServiceConfig, container corev1.Container) bool {
 	for _, other := range p.group {
-		probe, probed := container["readinessProbe"].(object)
 		switch condition := other.DependsOn[s.Name].Condition; {
-		case condition == types.ServiceConditionHealthy && probed:
-			startup := maps.Clone(probe)
-			startup["failureThreshold"] = 1_000_000 // never restart the container for starting slowly
-			container["startupProbe"] = startup
-			container["restartPolicy"] = "Always"
+		case condition == types.ServiceConditionHealthy && container.ReadinessProbe != nil:
+			container.StartupProbe = new(*container.ReadinessProbe)
+			container.StartupProbe.FailureThreshold = 1_000_000 // never restart the container for starting slowly
+			container.RestartPolicy = new(corev1.ContainerRestartPolicyAlways)
 		case condition == types.ServiceConditionCompletedSuccessfully && s.Name != p.group[0].Name:
-			delete(container, "readinessProbe")
-			delete(container, "lifecycle")
+			container.ReadinessProbe = nil
+			container.Lifecycle = nil
 		default:
 			continue
 		}

@@ -18,7 +18,7 @@ func bindsDevice(options types.Options) bool {
 
 // recordRequiredPaths adds the host paths that Docker would not create to the annotations of the
 // Namespace. The services of inactive profiles count, because they may be running.
-func (c *converter) recordRequiredPaths(annotations object) {
+func (c *converter) recordRequiredPaths(annotations map[string]string) {
 	var paths []string
 	for _, s := range c.allServices() {
 		for _, m := range c.ownMounts(s) {

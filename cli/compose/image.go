@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/compose-spec/compose-go/v2/types"
+	corev1 "k8s.io/api/core/v1"
 
 	"github.com/skein-dev/skein/internal/project/autoupdate"
 )
@@ -130,7 +131,7 @@ const imageDigestsAnnotation = "compose.skein.dev/image-digests"
 
 // pinImage records an ImageRequest for a service. If the image has already been inspected, it also
 // pins the Pod to the image's digest.
-func (p *pod) pinImage(s types.ServiceConfig, container object) {
+func (p *pod) pinImage(s types.ServiceConfig, container *corev1.Container) {
 	policy, maxAge, err := s.GetPullPolicy()
 	if err != nil {
 		p.c.refuse(p.at(s, "pull_policy"), "use always, never, missing, daily, weekly or every_12h", "pull_policy: %s", err)
@@ -151,7 +152,7 @@ func (p *pod) pinImage(s types.ServiceConfig, container object) {
 	case image != nil:
 		// The pull policy was already applied when the tag was resolved to a digest. A node pulls
 		// the image only if it does not have that digest.
-		container["imagePullPolicy"] = "IfNotPresent"
+		container.ImagePullPolicy = corev1.PullIfNotPresent
 		digests := map[string]string{}
 		for _, member := range p.group[:slices.IndexFunc(p.group, func(m types.ServiceConfig) bool { return m.Name == s.Name })+1] {
 			digests[member.Image] = p.c.image(member).Digest
@@ -159,8 +160,8 @@ func (p *pod) pinImage(s types.ServiceConfig, container object) {
 		text, _ := json.Marshal(digests)
 		p.annotations[imageDigestsAnnotation] = string(text)
 	case policy == types.PullPolicyAlways:
-		container["imagePullPolicy"] = "Always"
+		container.ImagePullPolicy = corev1.PullAlways
 	case policy == types.PullPolicyNever:
-		container["imagePullPolicy"] = "Never"
+		container.ImagePullPolicy = corev1.PullNever
 	}
 }

@@ -8,6 +8,8 @@ import (
 	"strings"
 
 	"github.com/compose-spec/compose-go/v2/types"
+	corev1 "k8s.io/api/core/v1"
+	networkingv1 "k8s.io/api/networking/v1"
 
 	"github.com/skein-dev/skein/internal/project/autoupdate"
 )
@@ -38,7 +40,7 @@ type route struct {
 	port        string // empty for the service's only port
 	portKey     string // the label that sets port
 	tls         string // a value of tlsLabel
-	annotations object
+	annotations map[string]string
 }
 
 // A match selects requests by host and path. An empty path matches all paths.
@@ -184,21 +186,20 @@ func (c *converter) ingress(owner, s types.ServiceConfig, r route) {
 	app := objectName(owner.Name)
 	port := c.routePort(s, r)
 	c.routed[app] = append(c.routed[app], port)
-	backend := object{"service": object{"name": c.serviceName(app, ""), "port": object{"number": port}}}
-	var hosts, rules []any
-	for _, m := range r.matches {
-		path := object{"path": cmp.Or(m.path, "/"), "pathType": "Prefix", "backend": backend}
-		if m.exact {
-			path["pathType"] = "Exact"
-		}
+	backend := networkingv1.IngressBackend{Service: &networkingv1.IngressServiceBackend{
+		Name: c.serviceName(app, ""), Port: networkingv1.ServiceBackendPort{Number: toInt32(port)},
+	}}
 
-		rules = append(rules, object{"host": m.host, "http": object{"paths": []any{path}}})
-		if !slices.Contains(hosts, any(m.host)) {
+	var spec networkingv1.IngressSpec
+	var hosts []string
+	for _, m := range r.matches {
+		spec.Rules = append(spec.Rules, m.rule(backend))
+		if !slices.Contains(hosts, m.host) {
 			hosts = append(hosts, m.host)
 		}
 	}
-	spec := object{"rules": rules}
-	annotations := object{}
+
+	annotations := map[string]string{}
 	maps.Copy(annotations, r.annotations)
 	for key, value := range allLabels(s) {
 		if strings.HasPrefix(key, nginxPrefix) {
@@ -207,13 +208,26 @@ func (c *converter) ingress(owner, s types.ServiceConfig, r route) {
 	}
 	c.routeToAuthService(annotations)
 	if secret, ok := strings.CutPrefix(r.tls, "secret/"); ok {
-		spec["tls"] = []any{object{"hosts": hosts, "secretName": secret}}
+		spec.TLS = []networkingv1.IngressTLS{{Hosts: hosts, SecretName: secret}}
 	} else {
 		annotations[tlsLabel] = r.tls
 	}
 	name := strings.TrimSuffix(objectName(s.Name)+"."+r.name, ".") // unique, because service names have no dots
-	fields := c.put(r.at, "networking.k8s.io/v1", "Ingress", name, c.labels(app), object{"spec": spec})
-	put(nestedObject(fields, "metadata"), "annotations", annotations)
+	ingress := &networkingv1.Ingress{ObjectMeta: c.meta(name, c.labels(app)), Spec: spec}
+	ingress.Annotations = annotations
+	c.put(r.at, "networking.k8s.io/v1", "Ingress", ingress)
+}
+
+// rule returns the rule that sends the matching requests to backend.
+func (m match) rule(backend networkingv1.IngressBackend) networkingv1.IngressRule {
+	path := networkingv1.HTTPIngressPath{Path: cmp.Or(m.path, "/"), PathType: new(networkingv1.PathTypePrefix), Backend: backend}
+	if m.exact {
+		path.PathType = new(networkingv1.PathTypeExact)
+	}
+
+	rule := networkingv1.IngressRule{Host: m.host}
+	rule.HTTP = &networkingv1.HTTPIngressRuleValue{Paths: []networkingv1.HTTPIngressPath{path}}
+	return rule
 }
 
 // routePort returns the container port of a route.
@@ -265,14 +279,14 @@ func tcpPorts(entries []string) []int {
 // It is called only if the project's networks isolate its services.
 func (c *converter) routerPolicy(s types.ServiceConfig) {
 	app := objectName(s.Name)
-	var ports []any
+	var ports []networkingv1.NetworkPolicyPort
 	for _, port := range slices.Compact(slices.Sorted(slices.Values(c.routed[app]))) {
-		ports = append(ports, object{"port": port, "protocol": "TCP"})
+		ports = append(ports, policyPort(toInt32(port), "TCP"))
 	}
 	if len(ports) == 0 || len(s.Networks) == 0 {
 		return
 	}
-	router := object{"namespaceSelector": object{"matchLabels": object{"kubernetes.io/metadata.name": "skein-system"}}}
-	c.policy(c.sources.at("services", s.Name, "networks"), app+routerSuffix, object{"app": app},
-		object{"policyTypes": []any{"Ingress"}, "ingress": []any{object{"from": []any{router}, "ports": ports}}})
+	router := networkingv1.NetworkPolicyPeer{NamespaceSelector: selecting(corev1.LabelMetadataName, "skein-system")}
+	rule := networkingv1.NetworkPolicyIngressRule{From: []networkingv1.NetworkPolicyPeer{router}, Ports: ports}
+	c.policy(c.sources.at("services", s.Name, "networks"), app+routerSuffix, selecting("app", app), admitting(rule))
 }

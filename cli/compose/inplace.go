@@ -3,7 +3,6 @@ package compose
 import (
 	"cmp"
 	"context"
-	"encoding/json"
 	"os"
 	"path"
 	"path/filepath"
@@ -11,6 +10,8 @@ import (
 	"strings"
 
 	"github.com/compose-spec/compose-go/v2/types"
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/skein-dev/skein/internal/project/inplace"
 )
@@ -56,9 +57,9 @@ type placing struct {
 }
 
 type placedTemplate struct {
-	spec   object
-	mounts inplace.Mounts
-	at     string
+	service string // the first of the Pod
+	mounts  inplace.Mounts
+	at      string
 }
 
 // findNode completes a request for a project that has no placement yet.
@@ -167,7 +168,7 @@ func (c *converter) isPlaced(m volumeMount) bool {
 }
 
 // placedBind converts a bind mount of a project in place.
-func (p *pod) placedBind(m volumeMount) object {
+func (p *pod) placedBind(m volumeMount) *corev1.VolumeMount {
 	name := p.c.nodePath(m.Source, m.relative, m.inHome)
 	placing := p.c.placing
 	stored, converted := placing.Status.VolumeOf(name)
@@ -191,7 +192,7 @@ func (p *pod) placedBind(m volumeMount) object {
 }
 
 // placedVolume converts the mount of a volume whose driver_opts bind a directory.
-func (p *pod) placedVolume(m volumeMount) object {
+func (p *pod) placedVolume(m volumeMount) *corev1.VolumeMount {
 	name := p.c.devicePath(m.Source)
 	if m.Volume != nil {
 		name = path.Join(name, path.Join("/", m.Volume.Subpath))
@@ -199,26 +200,21 @@ func (p *pod) placedVolume(m volumeMount) object {
 	return p.placedMount(m, name)
 }
 
-func (p *pod) placedMount(m volumeMount, name string) object {
+func (p *pod) placedMount(m volumeMount, name string) *corev1.VolumeMount {
 	p.exclusive = p.exclusive || !m.ReadOnly && !slices.Contains(commonHostPaths, name)
-	volume := p.volume(objectName("node-"+name), object{"hostPath": object{"path": name}})
+	volume := p.volume(objectName("node-"+name), hostPathVolume(name, corev1.HostPathUnset))
 	p.place(volume, inplace.Path{Path: name, ReadOnly: m.ReadOnly}, PlacedMount{Service: m.owner.Name, Target: m.Target, At: m.at})
-
-	mount := object{"name": volume, "mountPath": m.Target}
-	put(mount, "readOnly", m.ReadOnly)
-	return mount
+	return &corev1.VolumeMount{Name: volume, MountPath: m.Target, ReadOnly: m.ReadOnly}
 }
 
 // placeDevice records the mount of a device.
-func (p *pod) placeDevice(s types.ServiceConfig, source string, mount object, at string) {
+func (p *pod) placeDevice(s types.ServiceConfig, source string, mount *corev1.VolumeMount, at string) {
 	if !inplace.Within(source, "/dev") {
 		p.c.refuse(at, "name the device in /dev", "devices: a project in place cannot use %s", source)
 		return
 	}
 
-	volume, _ := mount["name"].(string)
-	target, _ := mount["mountPath"].(string)
-	p.place(volume, inplace.Path{Path: source, ReadOnly: mount["readOnly"] == true, Device: true}, PlacedMount{Service: s.Name, Target: target, At: at})
+	p.place(mount.Name, inplace.Path{Path: source, ReadOnly: mount.ReadOnly, Device: true}, PlacedMount{Service: s.Name, Target: mount.MountPath, At: at})
 }
 
 // place records that a volume of the Pod stands for a path.
@@ -250,16 +246,17 @@ type NewPath struct {
 	At string
 }
 
-// recordPlaced annotates the Pod of a project in place. spec is its complete spec.
-func (p *pod) recordPlaced(spec object) {
+// recordPlaced annotates the Pod of a project in place. It must follow pod.spec.
+func (p *pod) recordPlaced() {
 	if p.c.placing == nil {
 		return
 	}
 
-	mounts := inplace.Mounts{Paths: p.placed, OwnNode: len(p.placed) > 0 && p.selector[hostnameLabel] != nil}
+	_, selectsNode := p.selector[hostnameLabel]
+	mounts := inplace.Mounts{Paths: p.placed, OwnNode: len(p.placed) > 0 && selectsNode}
 	p.annotations[inplace.Annotation] = mounts.String()
 	at := p.at(p.group[0])
-	p.c.placing.templates = append(p.c.placing.templates, placedTemplate{spec: spec, mounts: mounts, at: at})
+	p.c.placing.templates = append(p.c.placing.templates, placedTemplate{service: p.group[0].Name, mounts: mounts, at: at})
 
 	if isGlobal(p.group[0]) && p.c.placing.pins(mounts) {
 		p.c.warn(at, "the global service runs only on the node that has its bind mounts")
@@ -283,8 +280,9 @@ func (c *converter) placeMounts() {
 		return
 	}
 	for _, t := range p.templates {
-		p.substituteClaims(t)
-		c.pin(t)
+		spec := &c.workloadOf(t.service).template.Spec
+		p.substituteClaims(spec, t.mounts)
+		c.pin(spec, t)
 	}
 
 	c.out.Placement = &p.Placement
@@ -293,61 +291,52 @@ func (c *converter) placeMounts() {
 		return
 	}
 
-	var spec object
-	text, err := json.Marshal(p.Spec)
-	if err == nil {
-		err = json.Unmarshal(text, &spec)
-	}
-	if err != nil {
-		c.refuse("", "", "encode the placement: %v", err)
-		return
-	}
+	placement := c.put(c.sources.at("services"), "skein.dev/v1", inplace.Kind, &placementObject{ObjectMeta: c.meta(inplace.Name, nil), Spec: p.Spec})
+	c.drafts = slices.Insert(c.drafts[:len(c.drafts)-1], 1, placement) // after the Namespace
+}
 
-	c.put(c.sources.at("services"), "skein.dev/v1", inplace.Kind, inplace.Name, nil, object{"spec": spec})
-	last := len(c.out.Objects) - 1
-	placement := c.out.Objects[last]
-	c.out.Objects = slices.Insert(c.out.Objects[:last], 1, placement) // after the Namespace
+// A placementObject declares the placement of a project.
+type placementObject struct {
+	metav1.TypeMeta   `json:",inline"`
+	metav1.ObjectMeta `json:"metadata"`
+	Spec              inplace.Spec `json:"spec"`
 }
 
 func sameSpec(a, b inplace.Spec) bool {
 	return a.Node == b.Node && a.Directory == b.Directory && a.Home == b.Home && slices.Equal(a.Paths, b.Paths)
 }
 
-func (p *placing) substituteClaims(t placedTemplate) {
-	for _, volume := range objectsAt(t.spec, "volumes") {
-		name, _ := volume["name"].(string)
-		v, converted := p.Status.VolumeOf(t.mounts.Paths[name])
+func (p *placing) substituteClaims(spec *corev1.PodSpec, mounts inplace.Mounts) {
+	for i := range spec.Volumes {
+		volume := &spec.Volumes[i]
+		name := mounts.Paths[volume.Name]
+		v, converted := p.Status.VolumeOf(name)
 		if !converted {
 			continue
 		}
 
-		delete(volume, "hostPath")
-		volume["persistentVolumeClaim"] = object{"claimName": v.Claim}
-		for _, container := range objectsAt(t.spec, "containers", "initContainers") {
-			for _, mount := range objectsAt(container, "volumeMounts") {
-				if mount["name"] == name {
-					put(mount, "subPath", v.SubPath(t.mounts.Paths[name]))
-				}
+		volume.VolumeSource = claimSource(v.Claim)
+		for _, mount := range mountsOf(spec) {
+			if mount.Name == volume.Name {
+				mount.SubPath = v.SubPath(name)
 			}
 		}
 	}
 }
 
 // pin ties a template with a path in place to the placement's node.
-func (c *converter) pin(t placedTemplate) {
+func (c *converter) pin(spec *corev1.PodSpec, t placedTemplate) {
 	node := c.placing.Spec.Node
 	if !c.placing.pins(t.mounts) || node == "" { // the node is unknown in the first pass
 		return
 	}
 
-	selector := nestedObject(t.spec, "nodeSelector")
-	if other := selector[hostnameLabel]; t.mounts.OwnNode && other != node {
+	if other := spec.NodeSelector[hostnameLabel]; t.mounts.OwnNode && other != node {
 		c.refuse(t.at, "remove the constraint, or use a named volume", "the service must run on node %s, but its bind mounts are on node %s", other, node)
 		return
 	}
-	if selector == nil {
-		selector = object{}
-		t.spec["nodeSelector"] = selector
+	if spec.NodeSelector == nil {
+		spec.NodeSelector = map[string]string{}
 	}
-	selector[hostnameLabel] = node
+	spec.NodeSelector[hostnameLabel] = node
 }

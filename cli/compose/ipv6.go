@@ -19,7 +19,7 @@ func (c *converter) usesIPv6() bool {
 
 // publishIPv6 adds the IPv6 ports of a Pod to the annotations of its all-ports Service. It must precede
 // converter.publish.
-func (c *converter) publishIPv6(p *pod, annotations object) {
+func (c *converter) publishIPv6(p *pod, annotations map[string]string) {
 	var list []composenet.Binding
 	for _, b := range p.ipv6 {
 		entry := composenet.Binding{Addr: netip.AddrPortFrom(b.addr, uint16(b.port)), Protocol: b.protocol}
@@ -72,9 +72,8 @@ func (p *pod) relayTarget(b binding) bool {
 // ipv6Only returns the names of the Pod's published ports that are closed over IPv4.
 func (p *pod) ipv6Only() (names []string) {
 	for _, port := range p.published {
-		name, _ := nestedObject(port)["name"].(string)
-		if p.c.usesIPv6() && !p.overIPv4[name] {
-			names = append(names, name)
+		if p.c.usesIPv6() && !p.overIPv4[port.Name] {
+			names = append(names, port.Name)
 		}
 	}
 	return names

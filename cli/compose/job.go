@@ -7,6 +7,8 @@ import (
 	"slices"
 
 	"github.com/compose-spec/compose-go/v2/types"
+	batchv1 "k8s.io/api/batch/v1"
+	corev1 "k8s.io/api/core/v1"
 
 	"github.com/skein-dev/skein/internal/project/autoupdate"
 )
@@ -15,20 +17,23 @@ import (
 // with its version: a hash of the service's image, command, environment, user, working directory
 // and mounts. The service runs again only if that version changes. The version is not computed from
 // the Pod template, so that a change to the converter does not rerun a migration.
-func (c *converter) job(group []types.ServiceConfig, app string, template object) {
-	s := group[0]
-	nestedObject(template, "spec")["restartPolicy"] = "Never"
-	labels := c.labels(app)
-	labels[Component] = Once
-	fields := c.put(c.sources.at("services", s.Name), "batch/v1", "Job", app, labels,
-		object{"spec": object{"backoffLimit": c.jobRetries(s), "template": template}})
-	c.markWorkload(s)
+func (c *converter) job(p *pod, template corev1.PodTemplateSpec) {
+	s := p.group[0]
+	job := &batchv1.Job{ObjectMeta: c.meta(p.app, c.labels(p.app)), Spec: jobSpec(template, c.jobRetries(s))}
+	job.Labels[Component] = Once
+	workload := c.put(p.at(s), "batch/v1", "Job", job)
+	workload.markWorkload(p, &job.Spec.Template)
 
-	data := append(c.out.mountedData(Object{Fields: fields}), c.claimedData(group)...)
+	data := append(c.mountedData(workload), c.claimedData(p.group)...)
 	slices.Sort(data)
 	digestOf := func(member types.ServiceConfig) string { return cmp.Or(c.image(member), &Image{}).Digest }
-	nestedObject(fields, "metadata")["name"] = app + "-" + hash(c.jobVersion(group, data, digestOf)...)
-	c.recordJobFormula(app, group, data)
+	job.Name = p.app + "-" + hash(c.jobVersion(p.group, data, digestOf)...)
+	c.recordJobFormula(p.app, p.group, data)
+}
+
+func jobSpec(template corev1.PodTemplateSpec, retries int) batchv1.JobSpec {
+	template.Spec.RestartPolicy = corev1.RestartPolicyNever
+	return batchv1.JobSpec{BackoffLimit: new(toInt32(retries)), Template: template}
 }
 
 // jobVersion returns the values whose hash is the version of a Job. data has the files that it mounts.
@@ -63,17 +68,14 @@ func (o Object) SameProgram(other Object) bool { return o.program() == other.pro
 
 func (o Object) program() string {
 	var parts []any
-	containers, _ := nestedObject(o.Fields, "spec", "template", "spec")["containers"].([]any)
-	for _, container := range containers {
-		c := nestedObject(container)
+	containers := o.podSpec().Containers
+	for i := range containers {
+		c := &containers[i]
 		env := map[string]string{}
-		list, _ := c["env"].([]any)
-		for _, variable := range list {
-			name, _ := nestedObject(variable)["name"].(string)
-			env[name], _ = nestedObject(variable)["value"].(string) // the API omits an empty value
-			env[name] += secretOf(variable)
+		for _, variable := range c.Env {
+			env[variable.Name] = variable.Value + secretOf(variable)
 		}
-		parts = append(parts, c["image"], c["command"], c["args"], c["workingDir"], env)
+		parts = append(parts, c.Image, c.Command, c.Args, c.WorkingDir, env)
 	}
 	return hash(parts...)
 }
@@ -95,7 +97,9 @@ func (o Object) WithSpecOf(existing Object) Object {
 		annotations := maps.Clone(nestedObject(metadata, "annotations"))
 		delete(annotations, DependsOnAnnotation)
 		delete(metadata, "annotations")
-		put(metadata, "annotations", annotations)
+		if len(annotations) > 0 {
+			metadata["annotations"] = annotations
+		}
 	}
 	o.Fields = maps.Clone(o.Fields)
 	o.Fields["metadata"] = metadata
@@ -130,23 +134,13 @@ func (o Object) WithPodAnnotation(key, value string) Object {
 
 // ClaimPaths returns the paths that a workload mounts from each claim. The whole volume is ".".
 func (o Object) ClaimPaths() map[string][]string {
-	spec := nestedObject(o.Template(), "spec")
-	claims := map[any]string{} // by volume name
-	volumes, _ := spec["volumes"].([]any)
-	for _, volume := range volumes {
-		claims[nestedObject(volume)["name"]], _ = nestedObject(volume, "persistentVolumeClaim")["claimName"].(string)
-	}
+	spec := o.podSpec()
+	claims := claimsByVolume(spec)
 
 	paths := map[string][]string{}
-	containers, _ := spec["containers"].([]any)
-	initContainers, _ := spec["initContainers"].([]any)
-	for _, container := range slices.Concat(containers, initContainers) {
-		mounts, _ := nestedObject(container)["volumeMounts"].([]any)
-		for _, mount := range mounts {
-			if claim := claims[nestedObject(mount)["name"]]; claim != "" {
-				subPath, _ := nestedObject(mount)["subPath"].(string)
-				paths[claim] = append(paths[claim], cmp.Or(subPath, "."))
-			}
+	for _, mount := range mountsOf(spec) {
+		if claim := claims[mount.Name]; claim != "" {
+			paths[claim] = append(paths[claim], cmp.Or(mount.SubPath, "."))
 		}
 	}
 	return paths

@@ -1,8 +1,8 @@
 package compose
 
 import (
+	"maps"
 	"slices"
-	"strings"
 
 	"github.com/skein-dev/skein/internal/project/autoupdate"
 )
@@ -13,24 +13,24 @@ const dataAnnotation = autoupdate.AnnotationReplacedData
 // the effects of a migration that has completed, so the migration must run again. A Job whose data
 // has never been replaced keeps the name that earlier releases gave it.
 func (c *converter) bindJobsToData() {
-	for _, o := range c.out.Objects {
-		if !o.IsJob() {
+	for _, job := range c.workloads() {
+		if job.kind() != "Job" {
 			continue
 		}
 
-		if data := c.replacedData(o); data != "" {
-			metadata := nestedObject(o.Fields, "metadata")
-			annotate(metadata, dataAnnotation, data)
-			metadata["name"] = autoupdate.NameForData(o.App(), o.Name(), data)
+		if data := c.replacedData(job); data != "" {
+			annotate(job, dataAnnotation, data)
+			job.SetName(autoupdate.NameForData(job.app(), job.GetName(), data))
 		}
 	}
 }
 
 // replacedData returns the value of dataAnnotation for a Job.
-func (c *converter) replacedData(job Object) string {
+func (c *converter) replacedData(job *draft) string {
+	reached := c.reachedClaims(job)
 	times := map[string]int64{}
 	for _, claim := range c.claims.stored.Claims {
-		if claim.Replaced != 0 && c.out.ReachesClaim(job, claim.Name) {
+		if claim.Replaced != 0 && slices.Contains(reached, claim.Name) {
 			times[claim.Name] = claim.Replaced
 		}
 	}
@@ -40,22 +40,19 @@ func (c *converter) replacedData(job Object) string {
 // ReachesClaim reports whether a workload or any of its direct and indirect dependencies mounts a
 // claim.
 func (m *Manifest) ReachesClaim(workload Object, claim string) bool {
-	return slices.Contains(m.reachedClaims(workload), claim)
-}
-
-// reachedClaims returns the sorted claims for which ReachesClaim is true.
-func (m *Manifest) reachedClaims(workload Object) (claims []string) {
 	mounts := workload.Mounts()
 	for _, service := range m.Graph().Upstream(workload.Service) {
 		if dependency := m.Workload(service); dependency != nil {
 			mounts = append(mounts, dependency.Mounts()...)
 		}
 	}
+	return slices.Contains(mounts, "persistentvolumeclaim/"+claim)
+}
 
-	for _, mount := range mounts {
-		if claim, ok := strings.CutPrefix(mount, "persistentvolumeclaim/"); ok {
-			claims = append(claims, claim)
-		}
+// reachedClaims returns the sorted claims for which Manifest.ReachesClaim will be true.
+func (c *converter) reachedClaims(workload *draft) (claims []string) {
+	for _, service := range append(c.out.Graph().Upstream(workload.service), workload.service) {
+		claims = slices.AppendSeq(claims, maps.Values(claimsByVolume(&c.workloadOf(service).template.Spec)))
 	}
 	slices.Sort(claims)
 	return slices.Compact(claims)

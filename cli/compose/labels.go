@@ -8,6 +8,7 @@ import (
 	"sync"
 
 	"github.com/compose-spec/compose-go/v2/types"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 )
 
 // labelReaders maps label prefixes to the programs that read their configuration from such labels
@@ -77,21 +78,17 @@ func isSelectorLabel(key string) bool {
 func (c *converter) applyLabels() {
 	unlisted := c.warnUnlisted()
 	for _, group := range c.groups() {
-		i := slices.IndexFunc(c.out.Objects, func(o Object) bool { return o.Service == group[0].Name })
-		if i < 0 {
-			continue
-		}
-		workload := c.out.Objects[i].Fields
-		target := nestedObject(c.out.Objects[i].Template(), "metadata")
-		if workload["kind"] == "Job" {
-			target = nestedObject(workload, "metadata")
+		workload := c.workloadOf(group[0].Name)
+		var target metav1.Object = workload.template
+		if workload.kind() == "Job" {
+			target = workload
 		}
 		for _, s := range group {
 			var deployLabels types.Labels
 			if s.Deploy != nil {
 				deployLabels = s.Deploy.Labels
 			}
-			dropped := slices.Concat(addLabels(target, s.Labels), addLabels(nestedObject(workload, "metadata"), deployLabels))
+			dropped := slices.Concat(addLabels(target, s.Labels), addLabels(workload, deployLabels))
 			c.warnLabels(s, deployLabels, dropped, unlisted)
 		}
 	}
@@ -99,9 +96,9 @@ func (c *converter) applyLabels() {
 
 // addLabels adds each Compose label to meta as a Kubernetes label or, if that is not possible, as
 // an annotation. It returns the keys that are valid as neither.
-func addLabels(meta object, from types.Labels) (dropped []string) {
-	labels := object{}
-	annotations := object{}
+func addLabels(meta metav1.Object, from types.Labels) (dropped []string) {
+	labels := map[string]string{}
+	annotations := map[string]string{}
 	for _, key := range sortedKeys(from) {
 		switch value := from[key]; {
 		case isRouteLabel(key): // omit it, or changing a host would restart the Pod
@@ -113,10 +110,10 @@ func addLabels(meta object, from types.Labels) (dropped []string) {
 			annotations[key] = value
 		}
 	}
-	maps.Copy(labels, nestedObject(meta, "labels"))
-	maps.Copy(annotations, nestedObject(meta, "annotations"))
-	put(meta, "labels", labels)
-	put(meta, "annotations", annotations)
+	maps.Copy(labels, meta.GetLabels())
+	maps.Copy(annotations, meta.GetAnnotations())
+	meta.SetLabels(labels)
+	meta.SetAnnotations(annotations)
 	return dropped
 }
 

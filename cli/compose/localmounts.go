@@ -11,6 +11,7 @@ import (
 	"strings"
 
 	"github.com/compose-spec/compose-go/v2/types"
+	corev1 "k8s.io/api/core/v1"
 
 	"github.com/skein-dev/skein/internal/project/mountopts"
 )
@@ -237,11 +238,11 @@ func (c *converter) nestedIn(dir string) []Nested {
 
 // localMount returns the volume mounts for a local path: first the mount of the path itself, then
 // the mounts of the roots below it.
-func (p *pod) localMount(m volumeMount) []object {
+func (p *pod) localMount(m volumeMount) []*corev1.VolumeMount {
 	if p.c.refuseIfFetched(m.Source, m.at) {
 		return nil
 	}
-	var first object
+	var first *corev1.VolumeMount
 	if root, ok := p.c.containingRoot(m.Source); ok {
 		first = p.mountRoot(root, m)
 	} else {
@@ -250,7 +251,7 @@ func (p *pod) localMount(m volumeMount) []object {
 			return nil
 		}
 	}
-	mounts := []object{first}
+	mounts := []*corev1.VolumeMount{first}
 	for _, nested := range p.c.nestedIn(m.Source) {
 		inner := m
 		inner.Source = filepath.Join(m.Source, filepath.FromSlash(nested.Path))
@@ -262,8 +263,8 @@ func (p *pod) localMount(m volumeMount) []object {
 }
 
 // mountSecret mounts a local path that no claim stores.
-func (p *pod) mountSecret(m volumeMount) object {
-	mount := m.object()
+func (p *pod) mountSecret(m volumeMount) *corev1.VolumeMount {
+	mount := m.unnamed()
 	info, err := os.Stat(m.Source)
 	switch {
 	case err != nil && looksLikeFile(m.Source, m.Target):
@@ -275,10 +276,8 @@ func (p *pod) mountSecret(m volumeMount) object {
 	case info.IsDir():
 		files, _ := smallFiles(m.Source, p.c.nestedIn(m.Source))
 		name := p.c.files(m.Source, m.at, files, secretKind)
-		source := object{"defaultMode": defaultMode(files)}
-		put(source, "items", items(files))
-		volume := p.volume(name, secretKind.source(name, source))
-		mount["name"] = volume
+		volume := p.volume(name, secretKind.source(name, defaultMode(files), items(files)))
+		mount.Name = volume
 		p.recordOwner(volume, files...)
 		// A DaemonSet is not restarted when a Secret changes. It needs the usual layout with
 		// symbolic links, through which the node updates the files in place.
@@ -293,17 +292,17 @@ func (p *pod) mountSecret(m volumeMount) object {
 }
 
 // mountRoot mounts a local path from the claim of a root.
-func (p *pod) mountRoot(root localRoot, m volumeMount) object {
-	want := claimSpec{Claim: Claim{Source: root.source, At: m.at, legacyName: p.c.legacyDirectoryName(root.path)}, annotations: object{}}
+func (p *pod) mountRoot(root localRoot, m volumeMount) *corev1.VolumeMount {
+	want := claimSpec{Claim: Claim{Source: root.source, At: m.at, legacyName: p.c.legacyDirectoryName(root.path)}, annotations: map[string]string{}}
 	want.Path = root.path
 	want.Written = p.c.hasWriter(root.path)
-	mount := m.object()
+	mount := m.unnamed()
 	var options mountopts.Options
 	if root.file {
 		want.annotations[mountopts.AnnotationReserve] = smallReservation
-		mount["subPath"] = filepath.Base(root.path)
+		mount.SubPath = filepath.Base(root.path)
 	} else if rel, _ := root.contains(m.Source); rel != "." {
-		mount["subPath"] = rel
+		mount.SubPath = rel
 	}
 	if text := p.c.initialRoot(root); text != "" && options.Set(text) == nil {
 		want.annotations[rootAnnotation] = text
@@ -323,10 +322,9 @@ func (p *pod) mountRoot(root localRoot, m volumeMount) object {
 		p.c.recordMissing(claim, m)
 	}
 	if file, err := readFile(m.Source); err == nil && !p.c.runsOnce(p.group[0]) {
-		sums, _ := p.annotations[filesAnnotation].(string)
-		p.annotations[filesAnnotation] = uniqueName("", sums+string(file.text))
+		p.annotations[filesAnnotation] = uniqueName("", p.annotations[filesAnnotation]+string(file.text))
 	}
-	mount["name"] = p.claimVolume(claim, m, options)
+	mount.Name = p.claimVolume(claim, m, options)
 	return mount
 }
 

@@ -9,6 +9,7 @@ import (
 	"sync"
 
 	"github.com/compose-spec/compose-go/v2/types"
+	corev1 "k8s.io/api/core/v1"
 )
 
 // Annotations that give a service the DNS names that it would have in Docker. See
@@ -74,12 +75,11 @@ func (c *converter) isService(name string) bool {
 }
 
 // putService adds a Service that selects the Pods of p.
-func (c *converter) putService(at, suffix string, p *pod, annotations, spec object) {
-	spec["selector"] = object{"app": p.app}
-	service := c.put(at, "v1", "Service", c.serviceName(p.app, suffix), c.labels(p.app), object{"spec": spec})
-	if meta, ok := service["metadata"].(object); ok {
-		put(meta, "annotations", annotations)
-	}
+func (c *converter) putService(at, suffix string, p *pod, annotations map[string]string, spec corev1.ServiceSpec) {
+	service := &corev1.Service{ObjectMeta: c.meta(c.serviceName(p.app, suffix), c.labels(p.app)), Spec: spec}
+	service.Annotations = annotations
+	service.Spec.Selector = map[string]string{"app": p.app}
+	c.put(at, "v1", "Service", service)
 }
 
 // expose adds the Services for a Pod: one that provides its DNS names, and others for its published
@@ -89,19 +89,18 @@ func (c *converter) expose(p *pod) {
 	if s.NetworkMode == "host" || s.NetworkMode == "none" {
 		return
 	}
-	annotations := object{}
-	spec := object{}
+	annotations := map[string]string{}
 	own := c.serviceName(p.app, "")
 	put(annotations, extraNamesAnnotation, strings.Join(slices.DeleteFunc(c.allNames(s), func(name string) bool { return name == own }), ","))
 	c.annotateNames(s, annotations)
 	c.publishIPv6(p, annotations)
-	c.putService(p.at(s), "", p, annotations, spec)
+	c.putService(p.at(s), "", p, annotations, corev1.ServiceSpec{})
 	c.publish(p)
 }
 
 // annotateNames sets the annotations that give a service a stable address and its DNS names on each
 // network.
-func (c *converter) annotateNames(s types.ServiceConfig, annotations object) {
+func (c *converter) annotateNames(s types.ServiceConfig, annotations map[string]string) {
 	var names, addresses []string
 	for _, key := range c.attachedNetworks(s) {
 		network := c.networkName(key)
@@ -154,13 +153,13 @@ func (c *converter) allNames(s types.ServiceConfig) []string {
 func (p *pod) resolvesNetworks() bool { return p.group[0].NetworkMode != "host" }
 
 // network sets the Pod's host name, networks and name resolution.
-func (p *pod) network(spec object) {
+func (p *pod) network(spec *corev1.PodSpec) {
 	s := p.group[0]
-	put(spec, "hostNetwork", s.NetworkMode == "host")
+	spec.HostNetwork = s.NetworkMode == "host"
 	p.hostname(s, spec)
 	p.dns(s, spec)
 	links := p.links(s)
-	put(spec, "hostAliases", p.extraHosts(s, links))
+	spec.HostAliases = p.extraHosts(s, links)
 	p.c.labelNetworks(s, p.labels)
 	if !p.resolvesNetworks() {
 		return
@@ -178,7 +177,7 @@ func (p *pod) network(spec object) {
 
 // hostname sets the host name. Without a hostname key, a single replica gets the service's name and
 // several replicas get the names of their Pods.
-func (p *pod) hostname(s types.ServiceConfig, spec object) {
+func (p *pod) hostname(s types.ServiceConfig, spec *corev1.PodSpec) {
 	name := s.Hostname
 	if name == "" && !p.c.hasReplicas(s) && s.NetworkMode != "host" {
 		name = p.app
@@ -189,7 +188,7 @@ func (p *pod) hostname(s types.ServiceConfig, spec object) {
 	case len(name) > maxHostname:
 		p.c.refuse(p.at(s, "hostname"), "", "hostname is longer than %d characters", maxHostname)
 	case objectName(name) == name && s.NetworkMode != "host":
-		spec["hostname"] = name
+		spec.Hostname = name
 	default:
 		p.annotations[hostnameAnnotation] = name
 	}
@@ -197,35 +196,29 @@ func (p *pod) hostname(s types.ServiceConfig, spec object) {
 }
 
 // dns converts dns, dns_search and dns_opt.
-func (p *pod) dns(s types.ServiceConfig, spec object) {
+func (p *pod) dns(s types.ServiceConfig, spec *corev1.PodSpec) {
 	const maxServers = 3
 	servers := s.DNS
 	if len(servers) > maxServers {
 		p.c.warn(p.at(s, "dns"), "dns: only the first %d servers are used", maxServers)
 		servers = servers[:maxServers]
 	}
-	var options []any
+	var options []corev1.PodDNSConfigOption
 	switch {
 	case s.NetworkMode == "host" && len(servers) > 0:
-		spec["dnsPolicy"] = "None"
+		spec.DNSPolicy = corev1.DNSNone
 	case s.NetworkMode == "host":
-		spec["dnsPolicy"] = "ClusterFirstWithHostNet"
+		spec.DNSPolicy = corev1.DNSClusterFirstWithHostNet
 		// Try a dotted name unchanged first, so that a Service cannot shadow a public name.
 		if !slices.ContainsFunc(s.DNSOpts, func(option string) bool { return strings.HasPrefix(option, "ndots:") }) {
-			options = append(options, object{"name": "ndots", "value": "1"})
+			options = append(options, corev1.PodDNSConfigOption{Name: "ndots", Value: new("1")})
 		}
 	}
 	for _, option := range s.DNSOpts {
 		name, value, _ := strings.Cut(option, ":")
-		entry := object{"name": name}
-		put(entry, "value", value)
-		options = append(options, entry)
+		options = append(options, corev1.PodDNSConfigOption{Name: name, Value: optional(value)})
 	}
-	config := object{}
-	put(config, "nameservers", anySlice(servers))
-	put(config, "searches", anySlice(s.DNSSearch))
-	put(config, "options", options)
-	put(spec, "dnsConfig", config)
+	spec.DNSConfig = optional(corev1.PodDNSConfig{Nameservers: servers, Searches: s.DNSSearch, Options: options})
 }
 
 // links returns the targets of links and external_links by alias.
@@ -250,8 +243,8 @@ func (p *pod) links(s types.ServiceConfig) map[string]string {
 
 // extraHosts returns the hostAliases for extra_hosts. Entries that hostAliases cannot express are
 // added to links instead.
-func (p *pod) extraHosts(s types.ServiceConfig, links map[string]string) []any {
-	byAddress := map[string][]any{}
+func (p *pod) extraHosts(s types.ServiceConfig, links map[string]string) []corev1.HostAlias {
+	byAddress := map[string][]string{}
 	for _, host := range sortedKeys(s.ExtraHosts) {
 		name := strings.ToLower(host)
 		for _, address := range s.ExtraHosts[host] {
@@ -277,9 +270,9 @@ func (p *pod) extraHosts(s types.ServiceConfig, links map[string]string) []any {
 			}
 		}
 	}
-	var out []any
+	var out []corev1.HostAlias
 	for _, address := range sortedKeys(byAddress) {
-		out = append(out, object{"ip": address, "hostnames": byAddress[address]})
+		out = append(out, corev1.HostAlias{IP: address, Hostnames: byAddress[address]})
 	}
 	return out
 }

@@ -3,12 +3,15 @@ package compose
 import (
 	"crypto/sha256"
 	"fmt"
-	"maps"
 	"net/netip"
 	"slices"
 	"strings"
 
 	"github.com/compose-spec/compose-go/v2/types"
+	corev1 "k8s.io/api/core/v1"
+	networkingv1 "k8s.io/api/networking/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/util/intstr"
 
 	"github.com/skein-dev/skein/internal/project/composenet"
 )
@@ -82,7 +85,7 @@ const byNameLabel = "network.compose.skein.dev/by-name"
 
 // labelNetworks adds the labels that NetworkPolicies select. They are set even if the project has no
 // policies, so that adding an isolated network does not restart the other services.
-func (c *converter) labelNetworks(s types.ServiceConfig, labels object) {
+func (c *converter) labelNetworks(s types.ServiceConfig, labels map[string]string) {
 	for _, key := range networksOf(s) {
 		labels[networkLabel(key)] = "true"
 		labels[c.sharedLabel(key)] = "true"
@@ -91,21 +94,20 @@ func (c *converter) labelNetworks(s types.ServiceConfig, labels object) {
 }
 
 // peers returns the NetworkPolicy peers for the members of a network.
-func (c *converter) peers(key string) []any {
-	peers := []any{object{"podSelector": object{"matchLabels": object{networkLabel(key): "true"}}}}
+func (c *converter) peers(key string) []networkingv1.NetworkPolicyPeer {
+	peers := []networkingv1.NetworkPolicyPeer{{PodSelector: selecting(networkLabel(key), "true")}}
 	// Any project can join a network as an external one. An earlier project keeps its policies as they are.
 	mayBeJoined := c.net != nil && !c.predatesIsolation()
 	if c.isShared(key) || mayBeJoined {
-		peers = append(peers, object{"namespaceSelector": object{}, "podSelector": object{"matchLabels": object{c.sharedLabel(key): "true"}}})
+		peers = append(peers, networkingv1.NetworkPolicyPeer{NamespaceSelector: &metav1.LabelSelector{}, PodSelector: selecting(c.sharedLabel(key), "true")})
 	}
 	if c.project.Networks[key].External {
 		// The Pods of projects applied by an older CLI have only networkLabel, so match them by
 		// that label. Exclude newer Pods from this match, because unrelated networks can have the
 		// same key.
-		peers = append(peers, object{"namespaceSelector": object{}, "podSelector": object{
-			"matchLabels":      object{networkLabel(key): "true"},
-			"matchExpressions": []any{object{"key": byNameLabel, "operator": "DoesNotExist"}},
-		}})
+		older := selecting(networkLabel(key), "true")
+		older.MatchExpressions = []metav1.LabelSelectorRequirement{{Key: byNameLabel, Operator: metav1.LabelSelectorOpDoesNotExist}}
+		peers = append(peers, networkingv1.NetworkPolicyPeer{NamespaceSelector: &metav1.LabelSelector{}, PodSelector: older})
 	}
 	return peers
 }
@@ -134,9 +136,8 @@ func (c *converter) policiesWithoutIsolation() {
 	}
 	for _, key := range sortedKeys(c.project.Networks) {
 		if c.used(key) {
-			c.policy(c.sources.at("networks", key), networkLabel(key), object{networkLabel(key): "true"}, object{
-				"policyTypes": []any{"Ingress"}, "ingress": []any{object{"from": c.peers(key)}},
-			})
+			rule := networkingv1.NetworkPolicyIngressRule{From: c.peers(key)}
+			c.policy(c.sources.at("networks", key), networkLabel(key), selecting(networkLabel(key), "true"), admitting(rule))
 		}
 	}
 	for _, name := range c.project.ServiceNames() {
@@ -213,10 +214,22 @@ func (c *converter) used(network string) bool {
 	return false
 }
 
-func (c *converter) policy(at, name string, selector, rules object) {
-	spec := object{"podSelector": object{"matchLabels": selector}}
-	maps.Copy(spec, rules)
-	c.put(at, "networking.k8s.io/v1", "NetworkPolicy", name, c.labels(""), object{"spec": spec})
+// policy adds a NetworkPolicy that applies rules to the selected Pods.
+func (c *converter) policy(at, name string, selector *metav1.LabelSelector, rules networkingv1.NetworkPolicySpec) {
+	rules.PodSelector = *selector
+	c.put(at, "networking.k8s.io/v1", "NetworkPolicy", &networkingv1.NetworkPolicy{ObjectMeta: c.meta(name, c.labels("")), Spec: rules})
+}
+
+// admitting returns the rules of a policy that admits only the traffic that rule matches.
+func admitting(rule networkingv1.NetworkPolicyIngressRule) networkingv1.NetworkPolicySpec {
+	return networkingv1.NetworkPolicySpec{
+		PolicyTypes: []networkingv1.PolicyType{networkingv1.PolicyTypeIngress},
+		Ingress:     []networkingv1.NetworkPolicyIngressRule{rule},
+	}
+}
+
+func policyPort(port int32, protocol string) networkingv1.NetworkPolicyPort {
+	return networkingv1.NetworkPolicyPort{Port: new(intstr.FromInt32(port)), Protocol: new(corev1.Protocol(protocol))}
 }
 
 // publishedPolicy adds a NetworkPolicy that allows traffic to the published ports of a service.
@@ -225,31 +238,35 @@ func (c *converter) publishedPolicy(s types.ServiceConfig) {
 		return
 	}
 
-	var ports []any
+	var rule networkingv1.NetworkPolicyIngressRule
 	for _, port := range s.Ports {
-		ports = append(ports, object{"port": int(port.Target), "protocol": protocolOf(port)})
+		rule.Ports = append(rule.Ports, policyPort(toInt32(port.Target), protocolOf(port)))
 	}
 	app := objectName(s.Name)
-	c.policy(c.sources.at("services", s.Name, "networks"), app+publishedSuffix, object{"app": app},
-		object{"policyTypes": []any{"Ingress"}, "ingress": []any{object{"ports": ports}}})
+	c.policy(c.sources.at("services", s.Name, "networks"), app+publishedSuffix, selecting("app", app), admitting(rule))
 }
 
 // egressPolicy limits a service whose networks are all internal to those networks, and closes one without a
 // network.
 func (c *converter) egressPolicy(s types.ServiceConfig) {
 	if s.NetworkMode == "none" {
-		c.confine(s, "network_mode", closedSuffix, object{"policyTypes": []any{"Ingress", "Egress"}})
+		c.confine(s, "network_mode", closedSuffix, networkingv1.NetworkPolicySpec{
+			PolicyTypes: []networkingv1.PolicyType{networkingv1.PolicyTypeIngress, networkingv1.PolicyTypeEgress},
+		})
 		return
 	}
 	if !c.isSealed(s) {
 		return
 	}
 
-	var peers []any
+	var peers []networkingv1.NetworkPolicyPeer
 	for _, key := range networksOf(s) {
 		peers = append(peers, c.peers(key)...)
 	}
-	c.confine(s, "networks", composenet.SealedSuffix, object{"policyTypes": []any{"Egress"}, "egress": []any{object{"to": peers}}})
+	c.confine(s, "networks", composenet.SealedSuffix, networkingv1.NetworkPolicySpec{
+		PolicyTypes: []networkingv1.PolicyType{networkingv1.PolicyTypeEgress},
+		Egress:      []networkingv1.NetworkPolicyEgressRule{{To: peers}},
+	})
 }
 
 // OneOffOf is the label that replaces "app" on a one-off Pod, which must not count as a replica.
@@ -263,11 +280,11 @@ const (
 
 // confine adds the policies that apply rules to the replicas of a service and to its one-off Pods. key is the
 // service's key that calls for them.
-func (c *converter) confine(s types.ServiceConfig, key, suffix string, rules object) {
+func (c *converter) confine(s types.ServiceConfig, key, suffix string, rules networkingv1.NetworkPolicySpec) {
 	app := objectName(s.Name)
 	at := c.sources.at("services", s.Name, key)
-	c.policy(at, app+suffix, object{"app": app}, rules)
+	c.policy(at, app+suffix, selecting("app", app), rules)
 	if c.net != nil {
-		c.policy(at, app+suffix+oneOffSuffix, object{OneOffOf: app}, rules)
+		c.policy(at, app+suffix+oneOffSuffix, selecting(OneOffOf, app), rules)
 	}
 }

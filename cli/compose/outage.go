@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"github.com/compose-spec/compose-go/v2/types"
+	appsv1 "k8s.io/api/apps/v1"
 )
 
 // An Outage describes a service that stops before its replacement starts, although a few lines in
@@ -25,7 +26,7 @@ func (m *Manifest) Outages() []Outage {
 
 // recordOutage records the Outage of a Deployment, unless the user has chosen to stop first, or its
 // Pods cannot or should not overlap.
-func (p *pod) recordOutage(strategy object) {
+func (p *pod) recordOutage(strategy appsv1.DeploymentStrategy) {
 	s := p.group[0]
 	order := updateOrder(s)
 	switch {
@@ -37,7 +38,10 @@ func (p *pod) recordOutage(strategy object) {
 		return
 	}
 
-	atOnce, _ := nestedObject(strategy, "rollingUpdate")["maxUnavailable"].(int)
+	atOnce := 0
+	if strategy.RollingUpdate != nil {
+		atOnce = int(strategy.RollingUpdate.MaxUnavailable.IntVal) // 0 for "100%"
+	}
 	p.c.out.outages = append(p.c.out.outages, Outage{App: p.app, AtOnce: atOnce, Note: Note{
 		At: p.at(s), Text: s.Name + " was unavailable during the update, because it stops before its replacement starts", Hint: p.outageHint(),
 	}})

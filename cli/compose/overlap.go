@@ -51,9 +51,9 @@ func (p *pod) recordClaimMount(claim string, m volumeMount) {
 		return
 	}
 
-	for _, o := range p.c.out.Objects {
-		if o.ref() == "persistentvolumeclaim/"+claim {
-			annotate(nestedObject(o.Fields, "metadata"), sharedAnnotation, "true")
+	for _, d := range p.c.drafts {
+		if d.ref() == "persistentvolumeclaim/"+claim {
+			annotate(d, sharedAnnotation, "true")
 		}
 	}
 }

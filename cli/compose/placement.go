@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/compose-spec/compose-go/v2/types"
+	corev1 "k8s.io/api/core/v1"
 )
 
 const (
@@ -37,8 +38,8 @@ func architectureOf(platform string) (arch string, ok bool) {
 }
 
 // placement restricts the Pod to the nodes that all of its services allow.
-func (p *pod) placement(spec object) {
-	var excluded, spread []any
+func (p *pod) placement(spec *corev1.PodSpec) {
+	var excluded []corev1.NodeSelectorRequirement
 	for _, s := range p.group {
 		if arch, ok := architectureOf(s.Platform); !ok {
 			p.c.refuse(p.at(s, "platform"), "use a Linux platform, such as linux/amd64 or linux/arm64", "platform: %s is not supported", s.Platform)
@@ -52,15 +53,13 @@ func (p *pod) placement(spec object) {
 			excluded = append(excluded, p.constrain(p.at(s, "deploy", "placement", "constraints", strconv.Itoa(i)), constraint)...)
 		}
 		if !p.c.runsOnce(p.group[0]) {
-			spread = append(spread, p.spread(s)...)
+			spec.TopologySpreadConstraints = append(spec.TopologySpreadConstraints, p.spread(s)...)
 		}
 	}
 	if len(excluded) > 0 {
-		spec["affinity"] = object{"nodeAffinity": object{"requiredDuringSchedulingIgnoredDuringExecution": object{
-			"nodeSelectorTerms": []any{object{"matchExpressions": excluded}},
-		}}}
+		required := &corev1.NodeSelector{NodeSelectorTerms: []corev1.NodeSelectorTerm{{MatchExpressions: excluded}}}
+		spec.Affinity = &corev1.Affinity{NodeAffinity: &corev1.NodeAffinity{RequiredDuringSchedulingIgnoredDuringExecution: required}}
 	}
-	put(spec, "topologySpreadConstraints", spread)
 }
 
 // requireLabel adds a label to the Pod's node selector.
@@ -73,7 +72,7 @@ func (p *pod) requireLabel(at, label, value string) {
 
 // constrain applies a Swarm placement constraint. An "==" constraint is added to the node selector.
 // A "!=" constraint is returned as a match expression.
-func (p *pod) constrain(at, constraint string) []any {
+func (p *pod) constrain(at, constraint string) []corev1.NodeSelectorRequirement {
 	key, value, equal := strings.Cut(constraint, "==")
 	if !equal {
 		key, value, _ = strings.Cut(constraint, "!=")
@@ -107,19 +106,19 @@ func (p *pod) constrain(at, constraint string) []any {
 		p.requireLabel(at, label, value)
 		return nil
 	}
-	return []any{object{"key": label, "operator": "NotIn", "values": []any{value}}}
+	return []corev1.NodeSelectorRequirement{{Key: label, Operator: corev1.NodeSelectorOpNotIn, Values: []string{value}}}
 }
 
 // spread returns the topology spread constraints for max_replicas_per_node and preferences.
-func (p *pod) spread(s types.ServiceConfig) []any {
-	var out []any
-	replicas := func() object { return object{"matchLabels": object{"app": p.app}} }
+func (p *pod) spread(s types.ServiceConfig) []corev1.TopologySpreadConstraint {
+	var out []corev1.TopologySpreadConstraint
+	replicas := selecting("app", p.app)
 	if limit := s.Deploy.Placement.MaxReplicas; limit > 0 {
 		// If there are fewer nodes than minDomains, the skew is measured from zero. maxSkew then
 		// limits the number of Pods per node.
-		out = append(out, object{
-			"maxSkew": int(min(limit, math.MaxInt32)), "minDomains": math.MaxInt32, "topologyKey": hostnameLabel,
-			"whenUnsatisfiable": "DoNotSchedule", "labelSelector": replicas(),
+		out = append(out, corev1.TopologySpreadConstraint{
+			MaxSkew: int32(min(limit, math.MaxInt32)), MinDomains: new(int32(math.MaxInt32)), TopologyKey: hostnameLabel,
+			WhenUnsatisfiable: corev1.DoNotSchedule, LabelSelector: replicas,
 		})
 	}
 	for i, preference := range s.Deploy.Placement.Preferences {
@@ -128,7 +127,7 @@ func (p *pod) spread(s types.ServiceConfig) []any {
 			p.c.warn(p.at(s, "deploy", "placement", "preferences", strconv.Itoa(i)), "spread: %s is ignored: use node.labels.KEY", preference.Spread)
 			continue
 		}
-		out = append(out, object{"maxSkew": 1, "topologyKey": label, "whenUnsatisfiable": "ScheduleAnyway", "labelSelector": replicas()})
+		out = append(out, corev1.TopologySpreadConstraint{MaxSkew: 1, TopologyKey: label, WhenUnsatisfiable: corev1.ScheduleAnyway, LabelSelector: replicas})
 	}
 	return out
 }

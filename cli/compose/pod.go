@@ -6,8 +6,10 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"time"
 
 	"github.com/compose-spec/compose-go/v2/types"
+	corev1 "k8s.io/api/core/v1"
 )
 
 // pod accumulates the settings of the services that share one Pod.
@@ -15,19 +17,18 @@ type pod struct {
 	c              *converter
 	app            string
 	group          []types.ServiceConfig
-	containers     []any
-	initContainers []any // containers that the others wait for, including sidecars
-	volumes        map[string]object
-	labels         object
-	annotations    object
-	selector       object   // node selector
-	security       object   // Pod-level security context
-	groups         []any    // supplemental groups
-	published      []any    // ports published on every node
-	ephemeral      []object // ports published on a node port that the cluster chooses
-	hostPorts      bool     // uses host ports, so old and new Pods cannot overlap
-	exclusive      bool     // writes to a host path or has a volume with one writer, so they cannot either
-	nodePaths      bool     // mounts host paths without selecting a node
+	containers     []corev1.Container
+	initContainers []corev1.Container // containers that the others wait for, including sidecars
+	volumes        map[string]corev1.VolumeSource
+	labels         map[string]string
+	annotations    map[string]string
+	selector       map[string]string // node selector
+	security       corev1.PodSecurityContext
+	published      []corev1.ServicePort // ports published on every node
+	ephemeral      []corev1.ServicePort // ports published on a node port that the cluster chooses
+	hostPorts      bool                 // uses host ports, so old and new Pods cannot overlap
+	exclusive      bool                 // writes to a host path or has a volume with one writer, so they cannot either
+	nodePaths      bool                 // mounts host paths without selecting a node
 
 	ipv6     []binding       // the ports on which Docker would listen over IPv6
 	overIPv4 map[string]bool // the names of those in published on which it would listen over IPv4
@@ -38,35 +39,35 @@ type pod struct {
 	claimWrites []volumeMount // the writable mounts of claims
 }
 
-func (p *pod) meta() object {
-	meta := object{"labels": p.labels}
-	put(meta, "annotations", p.annotations)
-	return meta
-}
-
 // spec returns the Pod spec. Pod-wide settings come from the first service.
-func (p *pod) spec() object {
-	spec := object{"containers": p.containers, "enableServiceLinks": false}
-	put(spec, "initContainers", p.initContainers)
-	var volumes []any
-	for _, name := range sortedKeys(p.volumes) {
-		volumes = append(volumes, p.volumes[name])
+func (p *pod) spec() corev1.PodSpec {
+	spec := corev1.PodSpec{
+		Containers:         p.containers,
+		InitContainers:     p.initContainers,
+		EnableServiceLinks: new(false),
+		SecurityContext:    optional(p.security),
 	}
-	put(spec, "volumes", volumes)
-	p.placement(spec)
-	p.network(spec) // it may select a node, unless the constraints have
-	put(spec, "nodeSelector", p.selector)
-	put(p.security, "supplementalGroups", p.groups)
-	put(spec, "securityContext", p.security)
+	for _, name := range sortedKeys(p.volumes) {
+		spec.Volumes = append(spec.Volumes, corev1.Volume{Name: name, VolumeSource: p.volumes[name]})
+	}
+
+	p.placement(&spec)
+	p.network(&spec)         // it may select a node, unless the constraints have
+	if len(p.selector) > 0 { // a node that converter.pin adds later must not reach an empty Build.selector
+		spec.NodeSelector = p.selector
+	}
+
 	var grace types.Duration
 	for _, s := range p.group {
 		p.checkDeploy(s)
 		grace = max(grace, *cmp.Or(s.StopGracePeriod, new(defaultStopGrace)))
-		put(spec, "hostPID", s.Pid == "host")
-		put(spec, "hostIPC", s.Ipc == "host")
-		put(spec, "shareProcessNamespace", s.Init != nil && *s.Init && s.Pid != "host")
+		spec.HostPID = spec.HostPID || s.Pid == "host"
+		spec.HostIPC = spec.HostIPC || s.Ipc == "host"
+		if s.Init != nil && *s.Init && s.Pid != "host" {
+			spec.ShareProcessNamespace = new(true)
+		}
 	}
-	spec["terminationGracePeriodSeconds"] = seconds(&grace)
+	spec.TerminationGracePeriodSeconds = new(seconds(time.Duration(grace)))
 	return spec
 }
 
@@ -82,19 +83,18 @@ func (p *pod) add(s types.ServiceConfig) {
 	p.warnOddSpaces(s)
 	p.unsetEnvironment(s)
 	p.settings(s)
-	container := object{"name": objectName(s.Name), "image": s.Image}
-	p.command(s, container)
-	put(container, "workingDir", s.WorkingDir)
-	put(container, "env", p.environment(s))
-	put(container, "ports", p.ports(s))
-	put(container, "volumeMounts", p.mounts(s))
-	put(container, "tty", s.Tty)
-	put(container, "stdin", s.StdinOpen)
-	put(container, "readinessProbe", p.probe(s))
-	put(container, "resources", p.resources(s))
-	put(container, "securityContext", p.securityContext(s))
-	put(container, "lifecycle", p.lifecycle(s))
-	p.pinImage(s, container)
+
+	container := corev1.Container{Name: objectName(s.Name), Image: s.Image, WorkingDir: s.WorkingDir, TTY: s.Tty, Stdin: s.StdinOpen}
+	p.command(s, &container)
+	container.Env = p.environment(s)
+	container.Ports = p.ports(s)
+	container.VolumeMounts = p.mounts(s)
+	container.ReadinessProbe = p.probe(s)
+	container.Resources = p.resources(s)
+	container.SecurityContext = p.securityContext(s)
+	container.Lifecycle = p.lifecycle(s)
+	p.pinImage(s, &container)
+
 	for _, name := range sortedKeys(s.Annotations) {
 		p.annotations[name] = s.Annotations[name]
 	}
@@ -106,9 +106,8 @@ func (p *pod) add(s types.ServiceConfig) {
 
 // volume adds a volume to the Pod and returns its name. If a different volume already has the
 // requested name, a numeric suffix is added.
-func (p *pod) volume(name string, source object) string {
+func (p *pod) volume(name string, source corev1.VolumeSource) string {
 	for i := 2; ; i++ {
-		source["name"] = name
 		existing, taken := p.volumes[name]
 		if !taken || reflect.DeepEqual(existing, source) {
 			p.volumes[name] = source
@@ -120,37 +119,37 @@ func (p *pod) volume(name string, source object) string {
 
 // isProbed reports whether the Pod can be running but not yet ready.
 func (p *pod) isProbed() bool {
-	return len(p.initContainers) > 0 || slices.ContainsFunc(p.containers, func(c any) bool {
-		container, _ := c.(object)
-		return container["readinessProbe"] != nil
-	})
+	return len(p.initContainers) > 0 || slices.ContainsFunc(p.containers, func(c corev1.Container) bool { return c.ReadinessProbe != nil })
 }
 
 // lifecycle returns the container's stop signal and its post-start and pre-stop hooks.
-func (p *pod) lifecycle(s types.ServiceConfig) object {
-	out := object{}
-	put(out, "stopSignal", s.StopSignal)
-	for name, hooks := range map[string][]types.ServiceHook{"post_start": s.PostStart, "pre_stop": s.PreStop} {
-		if len(hooks) == 0 {
-			continue
-		}
-		if len(hooks) > 1 {
-			p.c.refuse(p.at(s, name), "combine them into one shell command", "%s: multiple commands are not supported", name)
-			continue
-		}
-		key := map[string]string{"post_start": "postStart", "pre_stop": "preStop"}[name]
-		out[key] = object{"exec": object{"command": literals(hooks[0].Command)}}
+func (p *pod) lifecycle(s types.ServiceConfig) *corev1.Lifecycle {
+	return optional(corev1.Lifecycle{
+		StopSignal: optional(corev1.Signal(s.StopSignal)),
+		PostStart:  p.hook(s, "post_start", s.PostStart),
+		PreStop:    p.hook(s, "pre_stop", s.PreStop),
+	})
+}
+
+// hook returns the handler for the hooks under a key of a service, or nil.
+func (p *pod) hook(s types.ServiceConfig, key string, hooks []types.ServiceHook) *corev1.LifecycleHandler {
+	if len(hooks) == 0 {
+		return nil
 	}
-	return out
+	if len(hooks) > 1 {
+		p.c.refuse(p.at(s, key), "combine them into one shell command", "%s: multiple commands are not supported", key)
+		return nil
+	}
+	return &corev1.LifecycleHandler{Exec: &corev1.ExecAction{Command: literals(hooks[0].Command)}}
 }
 
 // environment returns the container's env list. It skips variables that the file lists without a
 // value and that the shell does not set.
-func environment(variables types.MappingWithEquals) []any {
-	var out []any
+func environment(variables types.MappingWithEquals) []corev1.EnvVar {
+	var out []corev1.EnvVar
 	for _, name := range sortedKeys(variables) {
 		if value := variables[name]; value != nil {
-			out = append(out, object{"name": name, "value": literal(*value)})
+			out = append(out, corev1.EnvVar{Name: name, Value: literal(*value)})
 		}
 	}
 	return out
@@ -168,8 +167,8 @@ func literal(text string) string {
 	return out.String()
 }
 
-func literals(words []string) []any {
-	var out []any
+func literals(words []string) []string {
+	var out []string
 	for _, word := range words {
 		out = append(out, literal(word))
 	}
@@ -177,29 +176,6 @@ func literals(words []string) []any {
 }
 
 // seconds converts d to whole seconds, rounding up.
-func seconds(d *types.Duration) int {
-	return int((*d + 999_999_999) / 1_000_000_000)
-}
-
-// put sets o[key] unless value is empty.
-func put[V any](o object, key string, value V) {
-	switch v := any(value).(type) {
-	case string:
-		if v == "" {
-			return
-		}
-	case bool:
-		if !v {
-			return
-		}
-	case []any:
-		if len(v) == 0 {
-			return
-		}
-	case object:
-		if len(v) == 0 {
-			return
-		}
-	}
-	o[key] = value
+func seconds(d time.Duration) int64 {
+	return int64((d + time.Second - 1) / time.Second)
 }

@@ -9,6 +9,8 @@ import (
 	"strings"
 
 	"github.com/compose-spec/compose-go/v2/types"
+	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/util/intstr"
 
 	"github.com/skein-dev/skein/internal/project/composenet"
 )
@@ -56,14 +58,14 @@ func (c *converter) recordPublished(p *pod, b binding, addr netip.Addr) {
 // ports returns the ports of a container. A port that is published on a specific address, or by a
 // Job, becomes a host port of the Pod. Other published ports are collected in p, and
 // converter.publish adds Services for them.
-func (p *pod) ports(s types.ServiceConfig) []any {
-	var out []any
+func (p *pod) ports(s types.ServiceConfig) []corev1.ContainerPort {
+	var out []corev1.ContainerPort
 	for i, port := range s.Ports {
-		entry := object{"containerPort": int(port.Target)}
+		entry := corev1.ContainerPort{ContainerPort: toInt32(port.Target)}
 		if protocol := protocolOf(port); protocol != "TCP" {
-			entry["protocol"] = protocol
+			entry.Protocol = corev1.Protocol(protocol)
 		}
-		if s.NetworkMode == "host" || p.bindPort(s, port, p.at(s, "ports", strconv.Itoa(i)), entry) {
+		if s.NetworkMode == "host" || p.bindPort(s, port, p.at(s, "ports", strconv.Itoa(i)), &entry) {
 			out = append(out, entry)
 		}
 	}
@@ -71,7 +73,7 @@ func (p *pod) ports(s types.ServiceConfig) []any {
 }
 
 // bindPort publishes one port, and reports whether entry belongs in the container's ports.
-func (p *pod) bindPort(s types.ServiceConfig, port types.ServicePortConfig, at string, entry object) bool {
+func (p *pod) bindPort(s types.ServiceConfig, port types.ServicePortConfig, at string, entry *corev1.ContainerPort) bool {
 	if port.HostIP == "" {
 		port.HostIP = p.c.defaultHostIP(p.group[0], at)
 	}
@@ -164,11 +166,11 @@ func (p *pod) bindIPv6(b binding, published string, canRelay bool) {
 }
 
 // bindHostPort makes entry a host port of the Pod.
-func (p *pod) bindHostPort(s types.ServiceConfig, b binding, entry object) {
-	entry["hostPort"] = b.port
+func (p *pod) bindHostPort(s types.ServiceConfig, b binding, entry *corev1.ContainerPort) {
+	entry.HostPort = toInt32(b.port)
 	p.hostPorts = true
 	if b.addr.IsValid() {
-		entry["hostIP"] = b.addr.String()
+		entry.HostIP = b.addr.String()
 	}
 	if b.addr.IsValid() && !b.addr.IsLoopback() && (s.Deploy == nil || len(s.Deploy.Placement.Constraints) == 0) {
 		p.c.warn(b.at, "port %d is reachable only while %s runs on the node with the address %s; add the constraint node.hostname == NAME", b.port, s.Name, b.addr)
@@ -179,8 +181,11 @@ func portName(number int, protocol string) string {
 	return fmt.Sprintf("%s-%d", strings.ToLower(protocol), number)
 }
 
-func servicePort(number int, b binding) object {
-	return object{"name": portName(number, b.protocol), "port": number, "targetPort": int(b.target), "protocol": b.protocol}
+func servicePort(number int, b binding) corev1.ServicePort {
+	return corev1.ServicePort{
+		Name: portName(number, b.protocol), Protocol: corev1.Protocol(b.protocol),
+		Port: toInt32(number), TargetPort: intstr.FromInt32(toInt32(b.target)),
+	}
 }
 
 // bindEphemeral publishes a port on a node port that the cluster chooses.
@@ -191,7 +196,7 @@ func (p *pod) bindEphemeral(b binding) {
 	}
 	p.c.recordPublished(p, b, b.addr)
 	port := servicePort(int(b.target), b)
-	if !slices.ContainsFunc(p.ephemeral, func(existing object) bool { return existing["name"] == port["name"] }) {
+	if !slices.ContainsFunc(p.ephemeral, func(existing corev1.ServicePort) bool { return existing.Name == port.Name }) {
 		p.ephemeral = append(p.ephemeral, port)
 	}
 	p.c.warn(b.at, `port %d is published on a free port on every node; run "skein get svc/%s -n %s" to see the port number`, b.target, p.c.serviceName(p.app, ephemeralSuffix), p.c.namespace)
@@ -265,15 +270,13 @@ const (
 func (c *converter) publish(p *pod) {
 	at := p.at(p.group[0], "ports")
 	if len(p.published) > 0 {
-		annotations := object{portsAnnotation: "true"}
+		annotations := map[string]string{portsAnnotation: "true"}
 		put(annotations, composenet.AnnotationIPv6Only, strings.Join(p.ipv6Only(), ","))
-		c.putService(at, publishedSuffix, p, annotations, object{"type": "LoadBalancer", "allocateLoadBalancerNodePorts": false, "ports": p.published})
+		spec := corev1.ServiceSpec{Type: corev1.ServiceTypeLoadBalancer, AllocateLoadBalancerNodePorts: new(false), Ports: p.published}
+		c.putService(at, publishedSuffix, p, annotations, spec)
 	}
 	if len(p.ephemeral) > 0 {
-		ports := make([]any, len(p.ephemeral))
-		for i, port := range p.ephemeral {
-			ports[i] = port
-		}
-		c.putService(at, ephemeralSuffix, p, object{portsAnnotation: "true"}, object{"type": "NodePort", "ports": ports})
+		spec := corev1.ServiceSpec{Type: corev1.ServiceTypeNodePort, Ports: p.ephemeral}
+		c.putService(at, ephemeralSuffix, p, map[string]string{portsAnnotation: "true"}, spec)
 	}
 }

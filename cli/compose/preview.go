@@ -6,17 +6,6 @@ import (
 	"strings"
 )
 
-// objectsAt returns the items of the lists that o has under keys.
-func objectsAt(o object, keys ...string) (items []object) {
-	for _, key := range keys {
-		list, _ := o[key].([]any)
-		for _, item := range list {
-			items = append(items, nestedObject(item))
-		}
-	}
-	return items
-}
-
 // A MountPoint is a path in the container of a service.
 type MountPoint struct{ Container, Path string }
 
@@ -24,18 +13,12 @@ type MountPoint struct{ Container, Path string }
 func ClaimsByMount(workloads []Object) map[MountPoint]string {
 	out := map[MountPoint]string{}
 	for _, o := range workloads {
-		spec := nestedObject(o.Template(), "spec")
-		claims := map[any]string{} // by volume name
-		for _, volume := range objectsAt(spec, "volumes") {
-			claims[volume["name"]], _ = nestedObject(volume, "persistentVolumeClaim")["claimName"].(string)
-		}
-
-		for _, container := range objectsAt(spec, "containers", "initContainers") {
-			name, _ := container["name"].(string)
-			for _, mount := range objectsAt(container, "volumeMounts") {
-				path, _ := mount["mountPath"].(string)
-				if claims[mount["name"]] != "" {
-					out[MountPoint{name, path}] = claims[mount["name"]]
+		spec := o.podSpec()
+		claims := claimsByVolume(spec)
+		for _, container := range containersOf(spec) {
+			for _, mount := range container.VolumeMounts {
+				if claim := claims[mount.Name]; claim != "" {
+					out[MountPoint{container.Name, mount.MountPath}] = claim
 				}
 			}
 		}
@@ -65,19 +48,21 @@ func exposedValues(objects []Object) (out []exposedValue) {
 	}
 
 	for _, o := range objects {
-		spec := nestedObject(o.Template(), "spec")
-		for _, container := range objectsAt(spec, "containers", "initContainers") {
-			for _, variable := range objectsAt(container, "env") {
-				name, _ := variable["name"].(string)
-				value, _ := variable["value"].(string)
-				if key, ok := nestedObject(variable, "valueFrom", "secretKeyRef")["key"].(string); ok {
-					value = read(secretOf(variable), key)
+		spec := o.podSpec()
+		for _, container := range containersOf(spec) {
+			for _, variable := range container.Env {
+				value := variable.Value
+				if secret := secretOf(variable); secret != "" {
+					value = read(secret, variable.ValueFrom.SecretKeyRef.Key)
 				}
-				out = append(out, exposedValue{name: name, value: value})
+				out = append(out, exposedValue{name: variable.Name, value: value})
 			}
 		}
-		for _, volume := range objectsAt(spec, "volumes") {
-			secret, _ := nestedObject(volume, "secret")["secretName"].(string)
+		for _, ref := range mountedObjects(spec.Volumes) {
+			secret, ok := strings.CutPrefix(ref, "secret/")
+			if !ok {
+				continue
+			}
 			for key := range secrets[secret] {
 				out = append(out, exposedValue{name: key, value: read(secret, key), secret: secret})
 			}

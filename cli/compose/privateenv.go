@@ -3,9 +3,9 @@ package compose
 import (
 	"crypto/hmac"
 	"crypto/sha256"
-	"encoding/base64"
 	"encoding/json"
 	"fmt"
+	"reflect"
 	"regexp"
 	"slices"
 	"strings"
@@ -14,6 +14,7 @@ import (
 	"github.com/compose-spec/compose-go/v2/template"
 	"github.com/compose-spec/compose-go/v2/types"
 	"go.yaml.in/yaml/v3"
+	corev1 "k8s.io/api/core/v1"
 )
 
 // A value is private unless the Compose files spell it out. That covers .env, env_file and the
@@ -41,12 +42,8 @@ func (o Object) HidesValues() bool {
 
 // EnvSecrets returns the Secrets that a workload's variables refer to, in the form secret/NAME.
 func (o Object) EnvSecrets() (refs []string) {
-	spec := nestedObject(o.Template(), "spec")
-	containers, _ := spec["containers"].([]any)
-	inits, _ := spec["initContainers"].([]any)
-	for _, container := range slices.Concat(containers, inits) {
-		variables, _ := nestedObject(container)["env"].([]any)
-		for _, variable := range variables {
+	for _, container := range containersOf(o.podSpec()) {
+		for _, variable := range container.Env {
 			if name := secretOf(variable); name != "" && !slices.Contains(refs, "secret/"+name) {
 				refs = append(refs, "secret/"+name)
 			}
@@ -56,9 +53,11 @@ func (o Object) EnvSecrets() (refs []string) {
 }
 
 // secretOf returns the name of the Secret that an entry of env refers to, or "".
-func secretOf(variable any) string {
-	name, _ := nestedObject(variable, "valueFrom", "secretKeyRef")["name"].(string)
-	return name
+func secretOf(variable corev1.EnvVar) string {
+	if variable.ValueFrom == nil || variable.ValueFrom.SecretKeyRef == nil {
+		return ""
+	}
+	return variable.ValueFrom.SecretKeyRef.Name
 }
 
 // An assignment is a key with its value, written as "KEY: VALUE" or as the list item "KEY=VALUE".
@@ -154,7 +153,7 @@ func (c *converter) keyed(service string, values ...any) []any {
 
 // environment returns the env list of a service's container. Each private variable refers to its
 // own key, because envFrom would change the order of the variables and skip unusual names.
-func (p *pod) environment(s types.ServiceConfig) []any {
+func (p *pod) environment(s types.ServiceConfig) []corev1.EnvVar {
 	list := environment(s.Environment)
 	if !p.c.env.hidden[p.group[0].Name] {
 		return list
@@ -165,16 +164,17 @@ func (p *pod) environment(s types.ServiceConfig) []any {
 	if len(private) == 0 {
 		return list
 	}
-	data := map[string]string{}
+	data := map[string][]byte{}
 	for name, value := range private {
-		data[secretKey(name)] = value
+		data[secretKey(name)] = []byte(value)
 	}
 	secret := p.c.valuesSecret(p.at(s), objectName(s.Name)+"-env", data)
 
 	for i, variable := range list {
-		name, _ := nestedObject(variable)["name"].(string)
-		if _, ok := private[name]; ok {
-			list[i] = object{"name": name, "valueFrom": object{"secretKeyRef": object{"name": secret, "key": secretKey(name)}}}
+		if _, ok := private[variable.Name]; ok {
+			ref := &corev1.SecretKeySelector{Key: secretKey(variable.Name)}
+			ref.Name = secret
+			list[i] = corev1.EnvVar{Name: variable.Name, ValueFrom: &corev1.EnvVarSource{SecretKeyRef: ref}}
 		}
 	}
 	return list
@@ -201,40 +201,31 @@ func (p *pod) privateConfig(source, configMap string, defined types.FileObjectCo
 		return ""
 	}
 	text, _ := p.c.contents(source, defined, at) // a failure is recorded as a refusal
-	return p.c.valuesSecret(at, configMap+"-config", map[string]string{fileKey(source): string(text)})
+	return p.c.valuesSecret(at, configMap+"-config", map[string][]byte{fileKey(source): text})
 }
 
 // valuesSecret adds a Secret whose name is prefix and a keyed hash of data, and returns that name. A
 // changed value therefore changes the Pod template, and an earlier template keeps its values.
-func (c *converter) valuesSecret(at, prefix string, data map[string]string) string {
-	encoded := encodeSecretData(data)
-	name := c.keyedName(prefix, encoded)
+func (c *converter) valuesSecret(at, prefix string, data map[string][]byte) string {
+	name := c.keyedName(prefix, encodeValue(reflect.ValueOf(data)))
 
 	if id := secretKind.kind + "/" + name; !c.objects[id] {
 		c.objects[id] = true
-		c.put(at, "v1", secretKind.kind, name, c.envLabels(EnvValues), object{"data": encoded})
+		c.put(at, "v1", secretKind.kind, &corev1.Secret{ObjectMeta: c.meta(name, c.envLabels(EnvValues)), Data: data})
 	}
 	return name
 }
 
-// keyedName returns prefix with a keyed hash of data.
-func (c *converter) keyedName(prefix string, data object) string {
+// keyedName returns prefix with a keyed hash of data, which is a map of strings.
+func (c *converter) keyedName(prefix string, data any) string {
 	text, _ := json.Marshal([]any{prefix, data}) // strings always encode
 	mac := hmac.New(sha256.New, []byte(c.env.key))
 	_, _ = mac.Write(text) // never fails
 	return fmt.Sprintf("%s-%x", prefix, mac.Sum(nil)[:6])
 }
 
-func (c *converter) envLabels(role string) object {
-	return object{PartOf: c.namespace, Component: Data, EnvLabel: role}
-}
-
-func encodeSecretData(data map[string]string) object {
-	encoded := object{}
-	for key, value := range data {
-		encoded[key] = base64.StdEncoding.EncodeToString([]byte(value))
-	}
-	return encoded
+func (c *converter) envLabels(role string) map[string]string {
+	return map[string]string{PartOf: c.namespace, Component: Data, EnvLabel: role}
 }
 
 // minCredential is the length below which a value is likely to appear in a command by coincidence.

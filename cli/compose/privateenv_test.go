@@ -85,20 +85,18 @@ func secretData(t *testing.T, objects []Object, name string) map[string][]byte {
 // "NAME<-VALUE" if the value is in a Secret.
 func variablesOf(t *testing.T, m *Manifest, service string) (out []string) {
 	t.Helper()
-	container := nestedObject(m.Workload(service).Template(), "spec")["containers"].([]any)[0]
-	for _, item := range nestedObject(container)["env"].([]any) {
-		variable := nestedObject(item)
+	for _, variable := range m.Workload(service).podSpec().Containers[0].Env {
 		if secretOf(variable) == "" {
-			out = append(out, fmt.Sprintf("%s=%s", variable["name"], variable["value"]))
+			out = append(out, fmt.Sprintf("%s=%s", variable.Name, variable.Value))
 			continue
 		}
 
-		key := nestedObject(variable, "valueFrom", "secretKeyRef")["key"].(string)
+		key := variable.ValueFrom.SecretKeyRef.Key
 		value, ok := secretData(t, m.Objects, secretOf(variable))[key]
 		if !ok || fileKey(key) != key {
-			t.Errorf("%s refers to the key %q, which is missing or invalid", variable["name"], key)
+			t.Errorf("%s refers to the key %q, which is missing or invalid", variable.Name, key)
 		}
-		out = append(out, fmt.Sprintf("%s<-%s", variable["name"], value))
+		out = append(out, fmt.Sprintf("%s<-%s", variable.Name, value))
 	}
 	return out
 }

@@ -10,6 +10,8 @@ import (
 	"strings"
 	"time"
 
+	corev1 "k8s.io/api/core/v1"
+
 	"github.com/skein-dev/skein/cli/internal/textutil"
 )
 
@@ -209,10 +211,9 @@ func (p *protection) apply(claim *claimSpec) {
 		claim.At = p.at("") // for the server's messages
 	}
 	claim.size = cmp.Or(sizeToQuantity(p.options[optionSize]), claim.size)
-	claim.spec = object{}
 	claim.annotations = p.annotations()
 	if p.oneWriter() {
-		claim.spec["accessModes"] = []any{"ReadWriteOncePod"}
+		claim.spec.AccessModes = []corev1.PersistentVolumeAccessMode{corev1.ReadWriteOncePod}
 	}
 	stored := p.c.claims.find(p.c.claimName(claim.Source))
 	if stored != nil && stored.Deleted {
@@ -224,7 +225,7 @@ func (p *protection) apply(claim *claimSpec) {
 	if p.mirrored() {
 		claim.size = cmp.Or(claim.size, claimSize)
 		if stored == nil || stored.Class == mirroredClass { // the class of a claim cannot change
-			claim.spec["storageClassName"] = mirroredClass
+			claim.spec.StorageClassName = new(mirroredClass)
 		}
 	}
 	if stored != nil {
@@ -242,8 +243,7 @@ func (p *protection) warnVolumeBackups(claim *claimSpec, stored *StoredClaim) {
 	changed := stored == nil
 	for _, option := range []string{optionSchedule, optionTo, optionSecret, optionKeep, optionVerify} {
 		key := optionAnnotations[option]
-		value, _ := claim.annotations[key].(string)
-		changed = changed || stored.Annotations[key] != value
+		changed = changed || stored.Annotations[key] != claim.annotations[key]
 	}
 	if !changed {
 		return
@@ -286,7 +286,7 @@ func (p *protection) annotateKind(claim *claimSpec, stored *StoredClaim) {
 }
 
 // annotations returns the claim's annotations, and records the Secret that they refer to.
-func (p *protection) annotations() object {
+func (p *protection) annotations() map[string]string {
 	values := maps.Clone(p.options)
 	delete(values, optionFailover)
 	if p.failsOver() {
@@ -301,7 +301,7 @@ func (p *protection) annotations() object {
 		p.c.require(p.at(optionSecret), "secret", name, "secret "+name+" is needed for x-skein.backup",
 			"skein create secret generic "+name+" --from-literal=AWS_ACCESS_KEY_ID=… --from-literal=AWS_SECRET_ACCESS_KEY=… --from-literal=AWS_ENDPOINT_URL=…")
 	}
-	out := object{}
+	out := map[string]string{}
 	for option, annotation := range optionAnnotations {
 		put(out, annotation, values[option])
 	}

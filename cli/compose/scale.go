@@ -23,8 +23,13 @@ func (c *converter) scale(replicas map[string]int) {
 // name for each. If the file sets no count, the service keeps the count from an earlier "apply
 // --scale".
 func (c *converter) hasReplicas(s types.ServiceConfig) bool {
-	if s.Scale != nil || s.Deploy != nil && s.Deploy.Replicas != nil {
+	if setsReplicas(s) {
 		return s.GetScale() > 1
 	}
 	return slices.Contains(c.claims.stored.Scaled, objectName(s.Name))
+}
+
+// setsReplicas reports whether the file or the command line gives the number of a service's replicas.
+func setsReplicas(s types.ServiceConfig) bool {
+	return s.Scale != nil || s.Deploy != nil && s.Deploy.Replicas != nil
 }

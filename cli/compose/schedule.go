@@ -7,6 +7,9 @@ import (
 
 	"github.com/compose-spec/compose-go/v2/loader"
 	"github.com/compose-spec/compose-go/v2/types"
+	batchv1 "k8s.io/api/batch/v1"
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 )
 
 // scheduleKey is the key in a service's x-skein that makes the service a CronJob.
@@ -147,7 +150,8 @@ func parseSchedule(value any) (schedule, zone string, ok bool) {
 
 // cronJob adds the CronJob for a scheduled service. It gets no Service, because no other service can
 // depend on it.
-func (c *converter) cronJob(s types.ServiceConfig, app string, template object) {
+func (c *converter) cronJob(p *pod, template corev1.PodTemplateSpec) {
+	s := p.group[0]
 	at := c.sources.at("services", s.Name, extensionKey, scheduleKey) // also for the server's messages
 	schedule, zone, ok := parseSchedule(serviceOptions(s)[scheduleKey])
 	if !ok {
@@ -164,20 +168,19 @@ func (c *converter) cronJob(s types.ServiceConfig, app string, template object) 
 		}
 	}
 
-	labels := func() object {
-		labels := c.labels(app)
+	labels := func() map[string]string {
+		labels := c.labels(p.app)
 		labels[Component] = Scheduled
 		return labels
 	}
-	nestedObject(template, "spec")["restartPolicy"] = "Never"
-	nestedObject(template, "metadata", "labels")[Component] = Scheduled
-	spec := object{
-		"schedule": schedule, "concurrencyPolicy": "Forbid",
-		"jobTemplate": object{"metadata": object{"labels": labels()}, "spec": object{"backoffLimit": retries, "template": template}},
-	}
-	put(spec, "timeZone", zone)
-	c.put(at, "batch/v1", "CronJob", app, labels(), object{"spec": spec})
-	c.markWorkload(s)
+	template.Labels[Component] = Scheduled
+	cronJob := &batchv1.CronJob{ObjectMeta: c.meta(p.app, labels()), Spec: batchv1.CronJobSpec{
+		Schedule:          schedule,
+		TimeZone:          optional(zone),
+		ConcurrencyPolicy: batchv1.ForbidConcurrent,
+		JobTemplate:       batchv1.JobTemplateSpec{ObjectMeta: metav1.ObjectMeta{Labels: labels()}, Spec: jobSpec(template, retries)},
+	}}
+	c.put(at, "batch/v1", "CronJob", cronJob).markWorkload(p, &cronJob.Spec.JobTemplate.Spec.Template)
 }
 
 // nameScheduleOption replaces the paths of a CronJob's fields in a server's message with the option

@@ -6,30 +6,29 @@ import (
 	"strings"
 
 	"github.com/compose-spec/compose-go/v2/types"
+	corev1 "k8s.io/api/core/v1"
 )
 
 // securityContext returns the security context of a service's container. Unsupported options are
 // refused, because ignoring them could weaken isolation.
-func (p *pod) securityContext(s types.ServiceConfig) object {
-	out := object{}
-	p.user(s, out)
+func (p *pod) securityContext(s types.ServiceConfig) *corev1.SecurityContext {
+	out := corev1.SecurityContext{
+		Privileged:             optional(s.Privileged),
+		ReadOnlyRootFilesystem: optional(s.ReadOnly),
+		Capabilities:           optional(corev1.Capabilities{Add: capabilityNames(s.CapAdd), Drop: capabilityNames(s.CapDrop)}),
+	}
+	p.user(s, &out)
 	p.supplementalGroups(s)
-	put(out, "privileged", s.Privileged)
-	put(out, "readOnlyRootFilesystem", s.ReadOnly)
-	capabilities := object{}
-	put(capabilities, "add", capabilityNames(s.CapAdd))
-	put(capabilities, "drop", capabilityNames(s.CapDrop))
-	put(out, "capabilities", capabilities)
 	for i, option := range s.SecurityOpt {
 		at := p.at(s, "security_opt", strconv.Itoa(i))
 		switch strings.Replace(option, "=", ":", 1) {
 		case "no-new-privileges", "no-new-privileges:true":
-			out["allowPrivilegeEscalation"] = false
+			out.AllowPrivilegeEscalation = new(false)
 		case "seccomp:unconfined":
-			out["seccompProfile"] = object{"type": "Unconfined"}
+			out.SeccompProfile = &corev1.SeccompProfile{Type: corev1.SeccompProfileTypeUnconfined}
 		case "apparmor:unconfined": // the default profile denies nothing, and a new field would restart the service
 		case "apparmor:skein-default":
-			out["appArmorProfile"] = object{"type": "RuntimeDefault"}
+			out.AppArmorProfile = &corev1.AppArmorProfile{Type: corev1.AppArmorProfileTypeRuntimeDefault}
 		case "no-new-privileges:false", "seccomp:builtin", "label:disable":
 		case "systempaths:unconfined":
 			if !s.Privileged {
@@ -47,28 +46,35 @@ func (p *pod) securityContext(s types.ServiceConfig) object {
 		}
 		p.annotations["skein.dev/ulimit."+name] = strconv.Itoa(limit.Soft) + ":" + strconv.Itoa(limit.Hard)
 	}
-	var sysctls []any
+	var sysctls []corev1.Sysctl
 	for _, name := range sortedKeys(s.Sysctls) {
-		sysctls = append(sysctls, object{"name": name, "value": s.Sysctls[name]})
+		sysctls = append(sysctls, corev1.Sysctl{Name: name, Value: s.Sysctls[name]})
 	}
-	put(p.security, "sysctls", sysctls)
-	return out
+	if len(sysctls) > 0 {
+		p.security.Sysctls = sysctls
+	}
+	return optional(out)
 }
 
 // user sets the user and group that a container runs as. The node looks up user and group names in
 // the image.
-func (p *pod) user(s types.ServiceConfig, out object) {
+func (p *pod) user(s types.ServiceConfig, out *corev1.SecurityContext) {
 	user, group, _ := strings.Cut(s.User, ":")
 	if !isNumericID(user) || !isNumericID(group) {
 		p.annotations["skein.dev/user."+objectName(s.Name)] = s.User
 		return
 	}
-	for _, field := range []struct{ name, key string }{{user, "runAsUser"}, {group, "runAsGroup"}} {
-		if field.name == "" {
-			continue
-		}
-		out[field.key], _ = strconv.Atoi(field.name) // "root" yields 0
+	out.RunAsUser = numericID(user)
+	out.RunAsGroup = numericID(group)
+}
+
+// numericID returns the ID for a name that isNumericID accepts, or nil for "".
+func numericID(name string) *int64 {
+	if name == "" {
+		return nil
 	}
+	id, _ := strconv.ParseInt(name, 10, 64) // "root" yields 0
+	return &id
 }
 
 // isNumericID reports whether a user or group can be resolved without reading the image.
@@ -81,12 +87,12 @@ func isNumericID(name string) bool {
 // names.
 func (p *pod) supplementalGroups(s types.ServiceConfig) {
 	for _, name := range s.GroupAdd {
-		id, err := strconv.Atoi(name)
+		id, err := strconv.ParseInt(name, 10, 64)
 		if err != nil {
 			continue
 		}
-		if !slices.Contains(p.groups, any(id)) {
-			p.groups = append(p.groups, id)
+		if !slices.Contains(p.security.SupplementalGroups, id) {
+			p.security.SupplementalGroups = append(p.security.SupplementalGroups, id)
 		}
 	}
 }
@@ -111,10 +117,10 @@ func (p *pod) checkNamespaces(s types.ServiceConfig) {
 }
 
 // capabilityNames converts capability names to the form that Kubernetes uses.
-func capabilityNames(capabilities []string) []any {
-	var out []any
+func capabilityNames(capabilities []string) []corev1.Capability {
+	var out []corev1.Capability
 	for _, name := range capabilities {
-		out = append(out, strings.TrimPrefix(strings.ToUpper(name), "CAP_"))
+		out = append(out, corev1.Capability(strings.TrimPrefix(strings.ToUpper(name), "CAP_")))
 	}
 	return out
 }

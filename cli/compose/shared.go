@@ -22,7 +22,7 @@ type mountedDir struct {
 
 // recordDirectories records the project's local directories in the manifest, and in the annotations
 // of its Namespace.
-func (c *converter) recordDirectories(annotations object) {
+func (c *converter) recordDirectories(annotations map[string]string) {
 	var uploaded []string
 	for _, m := range c.localMounts() {
 		dir := mountedDir{path: resolveLinks(m.Source), display: c.displayPath(m.Source), at: m.at}

@@ -12,6 +12,8 @@ import (
 	"sync"
 	"time"
 
+	corev1 "k8s.io/api/core/v1"
+
 	"github.com/skein-dev/skein/internal/project/autoupdate"
 )
 
@@ -33,13 +35,28 @@ type FileVersion struct {
 	Created    time.Time
 }
 
-type storedFiles struct{ files, workloads []Object }
+type storedFiles struct {
+	files     []Object
+	workloads []fileUser
+}
+
+// A fileUser is a workload that may mount files.
+type fileUser struct {
+	app     string
+	volumes []corev1.Volume
+}
 
 // readStoredFiles calls read, which may be nil, if the converted project mounts files.
 func (c *converter) readStoredFiles(ctx context.Context, read StoredFilesFunc) (stored storedFiles, err error) {
 	mountsFiles := c.mountsZone || c.out.HasFiles()
-	if read != nil && mountsFiles {
-		stored.files, stored.workloads, err = read(ctx, c.namespace)
+	if read == nil || !mountsFiles {
+		return stored, nil
+	}
+
+	var workloads []Object
+	stored.files, workloads, err = read(ctx, c.namespace)
+	for _, o := range workloads {
+		stored.workloads = append(stored.workloads, fileUser{app: o.App(), volumes: o.podSpec().Volumes})
 	}
 	return stored, err
 }
@@ -66,8 +83,8 @@ func (o Object) holdsFiles() bool {
 }
 
 // fileData returns the entries of a Secret or ConfigMap by SECTION/KEY.
-func (o Object) fileData() object {
-	data := object{}
+func (o Object) fileData() map[string]string {
+	data := map[string]string{}
 	for _, section := range []string{"data", "binaryData"} {
 		for key, value := range nestedObject(o.Fields, section) {
 			text, _ := value.(string) // the API may return null for an empty file
@@ -77,53 +94,50 @@ func (o Object) fileData() object {
 	return data
 }
 
-// sourcesIn returns the volume sources with which workloads mount a Secret or ConfigMap, and the key under
-// which a source has the name.
-func (o Object) sourcesIn(workloads []Object) (sources []object, nameKey string) {
-	kind := configKind
-	if o.Fields["kind"] == secretKind.kind {
-		kind = secretKind
-	}
-	for _, workload := range workloads {
-		volumes, _ := nestedObject(workload.Template(), "spec")["volumes"].([]any)
-		for _, volume := range volumes {
-			if source := nestedObject(volume, kind.volume); source[kind.name] == o.Name() {
-				sources = append(sources, source)
-			}
-		}
-	}
-	return sources, kind.name
-}
-
 // usersIn returns the number of services among workloads that mount the object.
-func (o Object) usersIn(workloads []Object) int {
+func (o Object) usersIn(workloads []fileUser) int {
 	apps := map[string]bool{}
 	for _, workload := range workloads {
-		if slices.Contains(workload.Mounts(), o.ref()) {
-			apps[workload.App()] = true
+		if slices.Contains(mountedObjects(workload.volumes), o.ref()) {
+			apps[workload.app] = true
 		}
 	}
 	return len(apps)
 }
 
+// renameIn makes the workloads that mount a Secret or ConfigMap refer to it by another name.
+func (o Object) renameIn(workloads []fileUser, name string) {
+	isSecret := o.Fields["kind"] == secretKind.kind
+	for _, workload := range workloads {
+		for i := range workload.volumes {
+			switch v := &workload.volumes[i]; {
+			case isSecret && v.Secret != nil && v.Secret.SecretName == o.Name():
+				v.Secret.SecretName = name
+			case !isSecret && v.ConfigMap != nil && v.ConfigMap.Name == o.Name():
+				v.ConfigMap.Name = name
+			}
+		}
+	}
+}
+
 // versionFiles renames the objects that must not change in place. It runs last, so that no hash in a Pod
 // template depends on those names.
 func (c *converter) versionFiles() {
-	for _, o := range c.out.Objects {
+	var workloads []fileUser
+	for _, w := range c.workloads() {
+		workloads = append(workloads, fileUser{app: w.app(), volumes: w.template.Spec.Volumes})
+	}
+
+	for _, d := range c.drafts {
+		o := d.encode() // the form of the stored files
 		if !o.holdsFiles() {
 			continue
 		}
-		name := c.versionName(o)
-		if name == o.Name() {
-			continue
+		if name := c.versionName(o, workloads); name != o.Name() {
+			o.renameIn(workloads, name)
+			d.GetLabels()[versionOfLabel] = o.Name()
+			d.SetName(name)
 		}
-
-		sources, nameKey := o.sourcesIn(c.out.Objects)
-		for _, source := range sources {
-			source[nameKey] = name
-		}
-		nestedObject(o.Fields, "metadata", "labels")[versionOfLabel] = o.Name()
-		nestedObject(o.Fields, "metadata")["name"] = name
 	}
 
 	for _, o := range c.storedFiles.files {
@@ -136,8 +150,9 @@ func (c *converter) versionFiles() {
 	}
 }
 
-// versionName returns the name under which the contents of o are stored.
-func (c *converter) versionName(o Object) string {
+// versionName returns the name under which the contents of o are stored. converted has the
+// workloads of the manifest.
+func (c *converter) versionName(o Object, converted []fileUser) string {
 	workloads := c.storedFiles.workloads
 	data := o.fileData()
 
@@ -163,7 +178,7 @@ func (c *converter) versionName(o Object) string {
 	}
 
 	oneOff := c.env.options.Service != "" // "run" must not change the service
-	shared := oneOff || o.usersIn(slices.Concat(workloads, c.out.Objects)) > 1
+	shared := oneOff || o.usersIn(slices.Concat(workloads, converted)) > 1
 	reachesOthers := exists && shared
 	if versioned || reachesOthers {
 		return c.keyedName(o.Name(), data)
@@ -202,16 +217,16 @@ func (m *Manifest) NameFilesAsIn(workloads []Object) {
 
 // zoneMount mounts /etc/localtime or /etc/timezone from a ConfigMap. The project keeps the file of its
 // first apply, because the machines that apply it may be in different zones.
-func (p *pod) zoneMount(m volumeMount) object {
+func (p *pod) zoneMount(m volumeMount) *corev1.VolumeMount {
 	p.c.mountsZone = true
 	path := filepath.Join(p.c.root, m.Source)
 	if file, ok := p.c.storedFiles.configFile(objectName(p.c.relative(path)), filepath.Base(path)); ok {
-		return p.mountFile(file, path, m.at, m.object(), configKind)
+		return p.mountFile(file, path, m.at, m.unnamed(), configKind)
 	}
 	if _, err := os.Stat(path); err != nil {
 		return nil // the local host has no time zone file
 	}
-	return p.file(path, m.at, m.object(), configKind)
+	return p.file(path, m.at, m.unnamed(), configKind)
 }
 
 // configFile returns a file of a stored ConfigMap, with the mode that it is mounted with.
@@ -222,19 +237,20 @@ func (s storedFiles) configFile(name, key string) (_ configFile, ok bool) {
 	}
 
 	file := configFile{mode: 0o644}
-	sources, _ := s.files[i].sourcesIn(s.workloads)
-	for _, source := range sources {
-		if mode, ok := source["defaultMode"].(float64); ok {
-			file.mode = int(mode)
+	for _, workload := range s.workloads {
+		for j := range workload.volumes {
+			if source := workload.volumes[j].ConfigMap; source != nil && source.Name == name && source.DefaultMode != nil {
+				file.mode = *source.DefaultMode
+			}
 		}
 	}
 
 	data := s.files[i].fileData()
-	if text, ok := data["data/"+key].(string); ok {
+	if text, ok := data["data/"+key]; ok {
 		file.text = []byte(text)
 		return file, true
 	}
-	encoded, ok := data["binaryData/"+key].(string)
+	encoded, ok := data["binaryData/"+key]
 	text, err := base64.StdEncoding.DecodeString(encoded)
 	file.text = text
 	return file, ok && err == nil

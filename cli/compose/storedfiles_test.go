@@ -2,6 +2,7 @@ package compose
 
 import (
 	"context"
+	"maps"
 	"os"
 	"path/filepath"
 	"slices"
@@ -111,8 +112,19 @@ func TestProjectKeepsItsTimeZone(t *testing.T) {
 		t.Fatal(err)
 	}
 	ci, replaced := env.apply(files, env.withFiles(Options{Root: root}))
-	want := laptop.mountedData(*laptop.Workload("db"))
-	if got := ci.mountedData(*ci.Workload("db")); len(replaced) > 0 || len(got) != 2 || !slices.Equal(got, want) {
+	want := mountedFiles(laptop, "db")
+	if got := mountedFiles(ci, "db"); len(replaced) > 0 || len(got) != 2 || !slices.Equal(got, want) {
 		t.Errorf("replaced %v and mounted %q, want nothing and %q", replaced, got, want)
 	}
+}
+
+// mountedFiles returns the sorted contents of the files that a service mounts.
+func mountedFiles(m *Manifest, service string) (contents []string) {
+	for _, o := range m.Objects {
+		if slices.Contains(m.Workload(service).Mounts(), o.ref()) {
+			contents = slices.AppendSeq(contents, maps.Values(o.fileData()))
+		}
+	}
+	slices.Sort(contents)
+	return contents
 }

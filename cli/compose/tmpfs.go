@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"github.com/compose-spec/compose-go/v2/types"
+	corev1 "k8s.io/api/core/v1"
 
 	"github.com/skein-dev/skein/internal/project/mountopts"
 )
@@ -27,23 +28,25 @@ func sizeToQuantity(text string) string {
 
 // memoryVolume adds a memory-backed emptyDir to the Pod and returns its name.
 func (p *pod) memoryVolume(name, size string) string {
-	empty := object{"medium": "Memory"}
-	put(empty, "sizeLimit", size)
-	return p.volume(name, object{"emptyDir": empty})
+	empty := &corev1.EmptyDirVolumeSource{Medium: corev1.StorageMediumMemory}
+	if size != "" {
+		empty.SizeLimit = new(quantity(size))
+	}
+	return p.volume(name, corev1.VolumeSource{EmptyDir: empty})
 }
 
 // tmpfsLine converts an entry of "tmpfs": TARGET[:OPTIONS].
-func (p *pod) tmpfsLine(s types.ServiceConfig, i int) object {
+func (p *pod) tmpfsLine(s types.ServiceConfig, i int) *corev1.VolumeMount {
 	at := p.at(s, "tmpfs", strconv.Itoa(i))
 	target, list, _ := strings.Cut(s.Tmpfs[i], ":")
-	mount := object{"mountPath": target}
+	mount := &corev1.VolumeMount{MountPath: target}
 	var options mountopts.Options
 	size := ""
 	for option := range strings.SplitSeq(list, ",") {
 		switch key, value, _ := strings.Cut(option, "="); key {
 		case "", "rw", "defaults", "nosuid", "nodev", "relatime":
 		case "ro":
-			mount["readOnly"] = true
+			mount.ReadOnly = true
 		case "exec", "noexec":
 			options.Exec = key == "exec"
 		case "mode", "uid", "gid":
@@ -59,22 +62,23 @@ func (p *pod) tmpfsLine(s types.ServiceConfig, i int) object {
 			p.c.warn(at, "tmpfs: the option %s is ignored", option)
 		}
 	}
-	mount["name"] = p.tmpfs(s.Name+"-tmpfs-"+strconv.Itoa(i), size, options)
+	p.c.checkQuantity(at, size)
+	mount.Name = p.tmpfs(s.Name+"-tmpfs-"+strconv.Itoa(i), size, options)
 	return mount
 }
 
 // tmpfsMount converts a mount of type tmpfs.
-func (p *pod) tmpfsMount(m volumeMount) object {
+func (p *pod) tmpfsMount(m volumeMount) *corev1.VolumeMount {
 	var options mountopts.Options
 	size := ""
 	if m.Tmpfs != nil {
-		size = quantity(m.Tmpfs.Size)
+		size = formatBytes(m.Tmpfs.Size)
 		if m.Tmpfs.Mode != 0 {
 			options.Mode = new(m.Tmpfs.Mode & 0o7777)
 		}
 	}
-	mount := m.object()
-	mount["name"] = p.tmpfs(m.owner.Name+"-tmpfs-"+m.Target, size, options)
+	mount := m.unnamed()
+	mount.Name = p.tmpfs(m.owner.Name+"-tmpfs-"+m.Target, size, options)
 	return mount
 }
 

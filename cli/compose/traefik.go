@@ -165,7 +165,7 @@ func traefikBackend(s types.ServiceConfig, name string, r *route) (reason string
 	}
 	r.port = services[name]["loadbalancer.server.port"]
 	r.portKey = "traefik.http.services." + cmp.Or(name, r.name) + ".loadbalancer.server.port"
-	r.annotations = object{}
+	r.annotations = map[string]string{}
 	protocols := map[string]string{"https": "HTTPS", "h2c": "GRPC"}
 	put(r.annotations, nginxPrefix+"backend-protocol", protocols[services[name]["loadbalancer.server.scheme"]])
 	for option, value := range services[name] {

@@ -1,10 +1,11 @@
 package compose
 
 import (
-	"encoding/base64"
 	"encoding/json"
+	"maps"
 
 	"github.com/compose-spec/compose-go/v2/types"
+	corev1 "k8s.io/api/core/v1"
 
 	"github.com/skein-dev/skein/internal/project/autoupdate"
 )
@@ -39,35 +40,37 @@ func (c *converter) recordRestartFormulas() {
 		return
 	}
 
-	for _, o := range c.out.Objects {
-		for _, d := range c.out.dependencies[o.Service] {
-			other := c.out.Workload(d.On)
-			if !d.Restart || o.IsJob() || o.IsScheduled() || other == nil {
+	for _, w := range c.workloads() {
+		for _, d := range c.out.dependencies[w.service] {
+			if !d.Restart || w.runsToCompletion() {
 				continue
 			}
-			c.formulas.RestartWith[o.App()] = append(c.formulas.RestartWith[o.App()], other.App())
-			c.formulas.Templates[other.App()] = autoupdate.NewFormula(c.templateVersion(*other, templateWithPlaceholders(*other))...)
+			other := c.workloadOf(d.On)
+			c.formulas.RestartWith[w.app()] = append(c.formulas.RestartWith[w.app()], other.app())
+			c.formulas.Templates[other.app()] = autoupdate.NewFormula(c.templateVersion(other, withPlaceholders(*other.template))...)
 		}
 	}
 }
 
-func templateWithPlaceholders(workload Object) object {
-	digests := workload.Digests()
+// withPlaceholders returns a copy of a template whose digests are placeholders.
+func withPlaceholders(template corev1.PodTemplateSpec) *corev1.PodTemplateSpec {
+	digests := PinnedDigests(template.Annotations)
 	for reference := range digests {
 		digests[reference] = autoupdate.Placeholder(reference)
 	}
 	text, _ := json.Marshal(digests) // strings always encode
 
-	holder := Object{Fields: object{"spec": object{"template": workload.Template()}}}
-	return nestedObject(holder.WithPodAnnotation(imageDigestsAnnotation, string(text)).Fields, "spec", "template")
+	template.Annotations = maps.Clone(template.Annotations)
+	annotate(&template, imageDigestsAnnotation, string(text))
+	return &template
 }
 
 // addFormulas adds the Secret with the recorded formulas, if there are any.
 func (c *converter) addFormulas() {
-	for _, o := range c.out.Objects {
-		if job, ok := c.formulas.Jobs[o.App()]; ok && o.IsJob() {
-			job.Claims = c.out.reachedClaims(o)
-			c.formulas.Jobs[o.App()] = job
+	for _, w := range c.workloads() {
+		if job, ok := c.formulas.Jobs[w.app()]; ok && w.kind() == "Job" {
+			job.Claims = c.reachedClaims(w)
+			c.formulas.Jobs[w.app()] = job
 		}
 	}
 	if len(c.formulas.Jobs)+len(c.formulas.Templates) == 0 {
@@ -79,5 +82,6 @@ func (c *converter) addFormulas() {
 		c.warn(c.out.Updates[0].At, "the services that others depend on with restart: true mount too much data, so the first apply after their update restarts those others")
 		text, _ = json.Marshal(autoupdate.Formulas{Jobs: c.formulas.Jobs})
 	}
-	c.putUpdateRecord(secretKind.kind, autoupdate.FormulasKey, base64.StdEncoding.EncodeToString(text))
+	secret := &corev1.Secret{ObjectMeta: c.updateRecordMeta(autoupdate.FormulasKey), Data: map[string][]byte{autoupdate.FormulasKey: text}}
+	c.put(c.out.Updates[0].At, "v1", secretKind.kind, secret)
 }

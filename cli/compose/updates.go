@@ -10,6 +10,9 @@ import (
 	"time"
 
 	"github.com/compose-spec/compose-go/v2/types"
+	appsv1 "k8s.io/api/apps/v1"
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/skein-dev/skein/internal/project/autoupdate"
 )
@@ -186,7 +189,8 @@ func (c *converter) addUpdateRecords() {
 		policy.Rules = append(policy.Rules, rule.Rule)
 	}
 	text, _ := json.Marshal(policy) // strings and numbers always encode
-	c.putUpdateRecord(configKind.kind, autoupdate.PolicyKey, string(text))
+	record := &corev1.ConfigMap{ObjectMeta: c.updateRecordMeta(autoupdate.PolicyKey), Data: map[string]string{autoupdate.PolicyKey: string(text)}}
+	c.put(c.out.Updates[0].At, "v1", configKind.kind, record)
 	c.addFormulas()
 }
 
@@ -195,26 +199,23 @@ func limitsUpdates(labels types.Labels) bool {
 	return limit != ""
 }
 
-func (c *converter) putUpdateRecord(kind, key, value string) {
-	labels := object{PartOf: c.namespace, autoupdate.Label: key}
-	c.put(c.out.Updates[0].At, "v1", kind, autoupdate.ObjectName, labels, object{"data": object{key: value}})
+// updateRecordMeta returns the metadata of the object that holds the record with the given key.
+func (c *converter) updateRecordMeta(key string) metav1.ObjectMeta {
+	return c.meta(autoupdate.ObjectName, map[string]string{PartOf: c.namespace, autoupdate.Label: key})
 }
 
 // declaredServices describes the workloads as a release records them.
 func (c *converter) declaredServices() map[string]autoupdate.Service {
 	services := map[string]autoupdate.Service{}
-	for _, o := range c.out.Objects {
-		if o.Service == "" {
-			continue
-		}
-
-		service := autoupdate.Service{SetsReplicas: nestedObject(o.Fields, "spec")["replicas"] != nil}
-		for _, d := range c.out.dependencies[o.Service] {
+	for _, w := range c.workloads() {
+		deployment, isDeployment := w.apiObject.(*appsv1.Deployment)
+		service := autoupdate.Service{SetsReplicas: isDeployment && deployment.Spec.Replicas != nil}
+		for _, d := range c.out.dependencies[w.service] {
 			d.On = objectName(d.On)
 			d.Restart = false
 			service.Needs = append(service.Needs, d.Edge)
 		}
-		services[o.App()] = service
+		services[w.app()] = service
 	}
 	return services
 }
@@ -225,20 +226,19 @@ func (m *Manifest) TrialObstacle(lacksSnapshots func(claim string) bool) string 
 	hasData := false
 	onHostNetwork := ""
 	for _, o := range m.Objects {
-		spec := nestedObject(o.Template(), "spec")
-		if enabled, _ := spec["hostNetwork"].(bool); enabled {
+		spec := o.podSpec()
+		if spec.HostNetwork {
 			onHostNetwork = o.Service
 		}
 
 		for _, volume := range writableVolumes(spec) {
-			claim, isClaim := nestedObject(volume, "persistentVolumeClaim")["claimName"].(string)
-			host := nestedObject(volume, "hostPath")
-			hasData = hasData || isClaim
-			if isClaim && lacksSnapshots(claim) {
-				return "persistentvolumeclaim/" + claim + " is not mirrored and has no snapshots"
+			claim := volume.PersistentVolumeClaim
+			hasData = hasData || claim != nil
+			if claim != nil && lacksSnapshots(claim.ClaimName) {
+				return "persistentvolumeclaim/" + claim.ClaimName + " is not mirrored and has no snapshots"
 			}
-			if host != nil && host["type"] != "Socket" && host["type"] != "CharDevice" {
-				return fmt.Sprintf("%s can write to the host path %s, which has no snapshots", o.Service, host["path"])
+			if host := volume.HostPath; host != nil && (host.Type == nil || *host.Type != corev1.HostPathCharDev) {
+				return fmt.Sprintf("%s can write to the host path %s, which has no snapshots", o.Service, host.Path)
 			}
 		}
 	}
@@ -249,14 +249,13 @@ func (m *Manifest) TrialObstacle(lacksSnapshots func(claim string) bool) string 
 	return ""
 }
 
-func writableVolumes(spec object) []object {
-	written := map[any]bool{}
-	for _, container := range objectsAt(spec, "containers", "initContainers") {
-		for _, mount := range objectsAt(container, "volumeMounts") {
-			if readOnly, _ := mount["readOnly"].(bool); !readOnly {
-				written[mount["name"]] = true
-			}
+func writableVolumes(spec *corev1.PodSpec) (volumes []*corev1.Volume) {
+	mounts := mountsOf(spec)
+	for i := range spec.Volumes {
+		v := &spec.Volumes[i]
+		if slices.ContainsFunc(mounts, func(m *corev1.VolumeMount) bool { return m.Name == v.Name && !m.ReadOnly }) {
+			volumes = append(volumes, v)
 		}
 	}
-	return slices.DeleteFunc(objectsAt(spec, "volumes"), func(volume object) bool { return !written[volume["name"]] })
+	return volumes
 }

@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"github.com/compose-spec/compose-go/v2/types"
+	corev1 "k8s.io/api/core/v1"
 
 	"github.com/skein-dev/skein/internal/project/mountopts"
 )
@@ -28,12 +29,11 @@ type volumeMount struct {
 	inherited bool // through volumes_from
 }
 
-// object returns the Kubernetes volumeMount for m. The caller sets the volume's name.
-func (m volumeMount) object() object {
-	mount := object{"mountPath": m.Target}
-	put(mount, "readOnly", m.ReadOnly)
+// unnamed returns the Kubernetes mount for m. The caller sets the volume's name.
+func (m volumeMount) unnamed() *corev1.VolumeMount {
+	mount := &corev1.VolumeMount{MountPath: m.Target, ReadOnly: m.ReadOnly}
 	if m.Volume != nil {
-		put(mount, "subPath", m.Volume.Subpath)
+		mount.SubPath = m.Volume.Subpath
 	}
 	return mount
 }
@@ -113,8 +113,8 @@ func (c *converter) allMounts(s types.ServiceConfig, visiting ...string) []volum
 }
 
 // mounts returns the volume mounts of a service's container, and adds their volumes to the Pod.
-func (p *pod) mounts(s types.ServiceConfig) []any {
-	var all, nested []object
+func (p *pod) mounts(s types.ServiceConfig) []corev1.VolumeMount {
+	var all, nested []*corev1.VolumeMount
 	for _, m := range p.c.allMounts(s) {
 		if mounts := p.mount(m); len(mounts) > 0 {
 			all = append(all, mounts[0])
@@ -125,7 +125,8 @@ func (p *pod) mounts(s types.ServiceConfig) []any {
 		all = append(all, p.tmpfsLine(s, i))
 	}
 	if s.ShmSize > 0 {
-		all = append(all, object{"name": p.memoryVolume(objectName(s.Name+"-shm"), quantity(s.ShmSize)), "mountPath": "/dev/shm"})
+		volume := p.memoryVolume(objectName(s.Name+"-shm"), formatBytes(s.ShmSize))
+		all = append(all, &corev1.VolumeMount{Name: volume, MountPath: "/dev/shm"})
 	}
 	for _, file := range s.Secrets {
 		all = append(all, p.secret(s, types.FileReferenceConfig(file)))
@@ -141,10 +142,10 @@ func (p *pod) mounts(s types.ServiceConfig) []any {
 			all = append(all, inner)
 		}
 	}
-	var out []any
+	var out []corev1.VolumeMount
 	for _, mount := range all {
 		if mount != nil {
-			out = append(out, mount)
+			out = append(out, *mount)
 		}
 	}
 	return out
@@ -152,14 +153,14 @@ func (p *pod) mounts(s types.ServiceConfig) []any {
 
 // isShadowed reports whether one of mounts has the same mount path as inner, the mount of a nested
 // root.
-func isShadowed(inner object, mounts []object) bool {
-	return slices.ContainsFunc(mounts, func(m object) bool { return m["mountPath"] == inner["mountPath"] })
+func isShadowed(inner *corev1.VolumeMount, mounts []*corev1.VolumeMount) bool {
+	return slices.ContainsFunc(mounts, func(m *corev1.VolumeMount) bool { return m != nil && m.MountPath == inner.MountPath })
 }
 
 // mount converts m to Kubernetes volumeMounts. The first is at m.Target, and any others are below
 // that path. The result is empty if m is skipped or refused.
-func (p *pod) mount(m volumeMount) []object {
-	var mount object
+func (p *pod) mount(m volumeMount) []*corev1.VolumeMount {
+	var mount *corev1.VolumeMount
 	switch {
 	case p.c.isPlaced(m):
 		mount = p.placedBind(m)
@@ -182,13 +183,13 @@ func (p *pod) mount(m volumeMount) []object {
 	if mount == nil {
 		return nil
 	}
-	return []object{mount}
+	return []*corev1.VolumeMount{mount}
 }
 
 // namedMount mounts a top-level volume.
-func (p *pod) namedMount(m volumeMount) object {
+func (p *pod) namedMount(m volumeMount) *corev1.VolumeMount {
 	key := m.Source
-	mount := m.object()
+	mount := m.unnamed()
 	defined := p.c.project.Volumes[key]
 	options := defined.DriverOpts
 	protection := p.c.protection(key)
@@ -203,12 +204,12 @@ func (p *pod) namedMount(m volumeMount) object {
 		return p.placedVolume(m)
 	case bindsDevice(options):
 		p.exclusive = p.exclusive || !m.ReadOnly
-		return p.hostPath(options["device"], "DirectoryOrCreate", p.c.sources.at("volumes", key), mount)
+		return p.hostPath(options["device"], corev1.HostPathDirectoryOrCreate, p.c.sources.at("volumes", key), mount)
 	case options["type"] == "nfs" || options["type"] == "nfs4":
-		mount["name"] = p.claimVolume(p.c.nfsClaim(key, options), m, mountopts.Options{})
+		mount.Name = p.claimVolume(p.c.nfsClaim(key, options), m, mountopts.Options{})
 		return mount
 	case options["type"] == "tmpfs":
-		mount["name"] = p.tmpfsVolume(key, m)
+		mount.Name = p.tmpfsVolume(key, m)
 		return mount
 	case options["type"] != "" || options["device"] != "":
 		p.c.refuse(p.c.sources.at("volumes", key, "driver_opts"), "mount the file system on a node and use a bind mount of that directory", "volumes of type %s are not supported", options["type"])
@@ -217,6 +218,9 @@ func (p *pod) namedMount(m volumeMount) object {
 		return p.populatedMount(m, p.claimVolume(p.c.externalClaim(key), m, volumeOptions(m)))
 	}
 	spec := claimSpec{Claim: Claim{Source: p.c.volumeSource(key), At: m.at, legacyName: objectName(key)}, size: sizeToQuantity(options["size"])}
+	if protection.options[optionSize] == "" { // that option takes precedence
+		p.c.checkQuantity(p.c.sources.at("volumes", key, "driver_opts"), spec.size)
+	}
 	protection.apply(&spec)
 	p.protect(protection)
 	claim, _ := p.c.addClaim(spec)
@@ -239,6 +243,7 @@ func (p *pod) tmpfsVolume(key string, m volumeMount) string {
 			p.c.warn(p.c.sources.at("volumes", key, "driver_opts"), "the option %s is ignored; to set mode, uid or gid, use the service's tmpfs key", name)
 		}
 	}
+	p.c.checkQuantity(p.c.sources.at("volumes", key, "driver_opts"), size)
 	return p.memoryVolume(objectName(key), size)
 }
 
@@ -255,19 +260,19 @@ func volumeOptions(m volumeMount) mountopts.Options {
 
 // populatedMount returns the mount for a volume. If the mount copies image files, it also annotates
 // the Pod so that the node populates the volume.
-func (p *pod) populatedMount(m volumeMount, volume string) object {
-	existing, _ := p.annotations[imageFilesAnnotation].(string)
+func (p *pod) populatedMount(m volumeMount, volume string) *corev1.VolumeMount {
+	existing := p.annotations[imageFilesAnnotation]
 	if m.copiesImage() && !slices.Contains(strings.Split(existing, ","), volume) {
 		p.annotations[imageFilesAnnotation] = strings.TrimPrefix(existing+","+volume, ",")
 	}
-	mount := m.object()
-	mount["name"] = volume
+	mount := m.unnamed()
+	mount.Name = volume
 	return mount
 }
 
 // claimVolume adds a volume for a claim to the Pod, and returns its name.
 func (p *pod) claimVolume(claim string, m volumeMount, options mountopts.Options) string {
-	volume := p.volume(strings.ReplaceAll(claim, ".", "-"), object{"persistentVolumeClaim": object{"claimName": claim}})
+	volume := p.volume(strings.ReplaceAll(claim, ".", "-"), claimSource(claim))
 	p.setOptions(volume, options)
 	p.recordClaimMount(claim, m)
 	if isGlobal(p.group[0]) && !p.c.claims.remote[claim] {
@@ -276,13 +281,16 @@ func (p *pod) claimVolume(claim string, m volumeMount, options mountopts.Options
 	return volume
 }
 
+func claimSource(claim string) corev1.VolumeSource {
+	return corev1.VolumeSource{PersistentVolumeClaim: &corev1.PersistentVolumeClaimVolumeSource{ClaimName: claim}}
+}
+
 // setOptions adds options to a volume of the Pod.
 func (p *pod) setOptions(volume string, options mountopts.Options) {
 	if options.String() == "" {
 		return
 	}
-	text, _ := p.annotations[mountopts.Annotation].(string)
-	all, err := mountopts.Parse(text)
+	all, err := mountopts.Parse(p.annotations[mountopts.Annotation])
 	if err != nil {
 		return // the user set the annotation; the node reports the error
 	}
@@ -294,7 +302,7 @@ func (p *pod) setOptions(volume string, options mountopts.Options) {
 }
 
 // device mounts an entry of "devices": a character or block device, or a directory of devices.
-func (p *pod) device(s types.ServiceConfig, i int) object {
+func (p *pod) device(s types.ServiceConfig, i int) *corev1.VolumeMount {
 	device := s.Devices[i]
 	at := p.at(s, "devices", strconv.Itoa(i))
 	if !path.IsAbs(device.Source) {
@@ -304,9 +312,9 @@ func (p *pod) device(s types.ServiceConfig, i int) object {
 	if p.c.placing != nil {
 		device.Source = path.Clean(device.Source)
 	}
-	name := p.volume(objectName("device-"+device.Source), object{"hostPath": object{"path": device.Source, "type": "CharDevice"}})
-	mount := object{"name": name, "mountPath": cmp.Or(device.Target, device.Source)}
-	put(mount, "readOnly", device.Permissions != "" && !strings.Contains(device.Permissions, "w"))
+	name := p.volume(objectName("device-"+device.Source), hostPathVolume(device.Source, corev1.HostPathCharDev))
+	mount := &corev1.VolumeMount{Name: name, MountPath: cmp.Or(device.Target, device.Source)}
+	mount.ReadOnly = device.Permissions != "" && !strings.Contains(device.Permissions, "w")
 	if p.c.placing != nil {
 		p.placeDevice(s, device.Source, mount, at)
 	}
@@ -325,7 +333,7 @@ var engineSockets = []string{"/var/run/docker.sock", "/run/docker.sock", "/run/p
 var commonHostPaths = []string{"/", "/proc", "/sys", "/dev", "/run", "/boot", "/lib/modules", "/etc/machine-id", "/etc/os-release", "/etc/passwd", "/etc/group", "/var/log", "/run/udev"}
 
 // nodeMount mounts a file or directory from the node.
-func (p *pod) nodeMount(m volumeMount) object {
+func (p *pod) nodeMount(m volumeMount) *corev1.VolumeMount {
 	source := filepath.ToSlash(m.Source)
 	switch {
 	case slices.Contains(engineSockets, source):
@@ -337,17 +345,19 @@ func (p *pod) nodeMount(m volumeMount) object {
 		p.c.recordNodePath(p, m.at, source)
 		p.exclusive = p.exclusive || !m.ReadOnly
 	}
-	return p.hostPath(source, "", m.at, m.object())
+	return p.hostPath(source, corev1.HostPathUnset, m.at, m.unnamed())
 }
 
-func (p *pod) hostPath(source, kind, at string, mount object) object {
-	volume := object{"path": source}
-	put(volume, "type", kind)
-	mount["name"] = p.volume(objectName("node-"+source), object{"hostPath": volume})
-	if kind != "" {
+func (p *pod) hostPath(source string, kind corev1.HostPathType, at string, mount *corev1.VolumeMount) *corev1.VolumeMount {
+	mount.Name = p.volume(objectName("node-"+source), hostPathVolume(source, kind))
+	if kind != corev1.HostPathUnset {
 		p.c.recordNodePath(p, at, source)
 	}
 	return mount
+}
+
+func hostPathVolume(source string, kind corev1.HostPathType) corev1.VolumeSource {
+	return corev1.VolumeSource{HostPath: &corev1.HostPathVolumeSource{Path: source, Type: optional(kind)}}
 }
 
 // node returns the node that the service is pinned to, or "".
