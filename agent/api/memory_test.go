@@ -142,7 +142,6 @@ func TestApplyRefusesInputThatExpands(t *testing.T) {
 	}{
 		{"aliases", u.apply(aliased("new", 400)), "2 MiB when its aliases are expanded"},
 		{"aliases in many documents", u.apply(documents(20, func(name string) string { return aliased(name, 100) })), "memory"},
-		{"aliases that need a repair", u.apply("Run this:\n```\n" + documents(10, func(name string) string { return aliased(name, 100) }) + "```\n"), "memory"},
 		{"aliases in a deletion", apitest.ErrorOf(u.Delete(t.Context(), &skeinv1.DeleteRequest{Manifest: []byte(aliased("old", 400))})), "aliases"},
 		{"aliases in a patch", patch(&skeinv1.PatchRequest{MergePatch: []byte(aliased("old", 400))}), "aliases"},
 		{"nesting by moves", patch(&skeinv1.PatchRequest{JsonPatch: []byte("[" + repeated(`{"op":"move","from":"/a","path":"/b/a"}`, 200) + "]")}), "levels deep"},

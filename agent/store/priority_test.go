@@ -49,7 +49,7 @@ func TestApplySystemPriorityClasses(t *testing.T) {
 		t.Errorf("Apply() = %+v, %v; want both unchanged, and nothing stored", done, err)
 	}
 	changed := strings.Replace(string(listed), "2000001000", "5", 1)
-	if _, _, _, err := manifest.ParseApplied(t.Context(), "pc.yaml", []byte(changed), nil, DefaultNamespace, nil); err == nil {
+	if _, _, _, err := manifest.ParseApplied(t.Context(), "pc.yaml", []byte(changed), DefaultNamespace, nil); err == nil {
 		t.Error("a system class with a different value was accepted")
 	}
 }

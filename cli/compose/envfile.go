@@ -85,8 +85,8 @@ func checkEnvFile(path, displayName, format string) []Note {
 		notes, _ := errors.AsType[Refusals](err)
 		return notes
 	}
-	if utf16Order(text) != nil {
-		return []Note{{At: lineAt(displayName, 1), Text: "the file is encoded in UTF-16", Hint: saveAsUTF8}}
+	if notes := checkNUL(displayName, text); notes != nil {
+		return notes
 	}
 	vars := map[string]string{}
 	if err := dotenv.ParseWithFormat(bytes.NewReader(text), displayName, vars, func(string) (string, bool) { return "x", true }, format); err != nil {

@@ -7,6 +7,8 @@ import (
 	"strings"
 
 	"go.yaml.in/yaml/v3"
+
+	"github.com/skein-dev/skein/cli/internal/textutil"
 )
 
 // maxReferenced limits how many included and extended files are indexed.
@@ -115,7 +117,7 @@ func (s *sources) indexReferenced(dir, path string) map[string]string {
 	if err != nil {
 		return nil
 	}
-	text = ToUTF8(text)
+	text = textutil.Decode(text)
 	if checkSize(path, text) != nil { // checkReferencedFiles reports it
 		return nil
 	}

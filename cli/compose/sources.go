@@ -36,8 +36,8 @@ type source struct {
 	text              []byte
 }
 
-// readSources reads and indexes the files. compose-go cannot read a file that is not UTF-8 or that
-// has Markdown fences, so p is updated to point to a plain UTF-8 copy of such a file.
+// readSources reads and indexes the files. compose-go cannot read a file that is not UTF-8, so p is
+// updated to point to a UTF-8 copy of such a file.
 func readSources(p *projectFiles) (*sources, error) {
 	s := &sources{dir: p.dir, lines: map[string]string{}, visitsLeft: maxVisits, indexed: map[string]map[string]string{}}
 	for i, file := range p.files {

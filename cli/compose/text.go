@@ -2,7 +2,6 @@ package compose
 
 import (
 	"bytes"
-	"encoding/binary"
 	"errors"
 	"fmt"
 	"io"
@@ -11,37 +10,12 @@ import (
 	"sort"
 	"strings"
 	"sync"
-	"unicode/utf16"
 	"unicode/utf8"
 
 	"go.yaml.in/yaml/v3"
+
+	"github.com/skein-dev/skein/cli/internal/textutil"
 )
-
-// ToUTF8 converts UTF-16 text, as PowerShell and Notepad write it, to UTF-8, and removes any
-// byte-order mark. UTF-16 without a mark is recognized by the zero byte in its first character,
-// because a YAML file starts with an ASCII character.
-func ToUTF8(data []byte) []byte {
-	if order := utf16Order(data); order != nil {
-		units := make([]uint16, len(data)/2)
-		for i := range units {
-			units[i] = order.Uint16(data[2*i:])
-		}
-		data = []byte(string(utf16.Decode(units)))
-	}
-	return bytes.TrimPrefix(data, []byte("\ufeff"))
-}
-
-// utf16Order returns the byte order of UTF-16 text, or nil if data is not UTF-16.
-func utf16Order(data []byte) binary.ByteOrder {
-	switch {
-	case len(data) < 2:
-	case data[0] == 0xff && data[1] == 0xfe, data[0] != 0 && data[1] == 0:
-		return binary.LittleEndian
-	case data[0] == 0xfe && data[1] == 0xff, data[0] == 0 && data[1] != 0:
-		return binary.BigEndian
-	}
-	return nil
-}
 
 var (
 	// fence matches a Markdown code fence in the first column. Such a line is never valid YAML
@@ -68,22 +42,18 @@ func Classify(name string, text []byte) (isCompose, isManifest bool) {
 
 const saveAsUTF8 = "save the file as UTF-8"
 
-// plainYAML returns a Compose file as UTF-8 without Markdown fences. Line numbers are preserved.
+// plainYAML returns a Compose file as UTF-8. Line numbers are preserved.
 func plainYAML(displayName string, data []byte) ([]byte, error) {
-	lines := slices.Collect(bytes.Lines(ToUTF8(data)))
-	var fences []int
-	for i, line := range lines {
-		if fence().Match(line) {
-			fences = append(fences, i)
-			lines[i] = []byte("\n")
-		}
+	text := textutil.Decode(data)
+	if notes := checkNUL(displayName, text); notes != nil {
+		return nil, Refusals(notes)
 	}
-	if len(fences) > 1 && slices.ContainsFunc(slices.Concat(lines[:fences[0]], lines[fences[1]:]), hasContent) {
-		return nil, Refusals{{
-			At: lineAt(displayName, fences[0]+1), Text: "the file is Markdown, not YAML: it has text outside the code block", Hint: "keep only the lines inside the code block",
-		}}
+
+	lines := slices.Collect(bytes.Lines(text))
+	if i := slices.IndexFunc(lines, fence().Match); i >= 0 {
+		return nil, Refusals{{At: lineAt(displayName, i+1), Text: "the line is a Markdown code fence, not YAML", Hint: "keep only the lines inside the code block"}}
 	}
-	text := bytes.Join(lines, nil)
+
 	if utf8.Valid(text) || hasTooManyItems(text) { // checkSize refuses the latter
 		return text, nil
 	}
@@ -104,6 +74,19 @@ func plainYAML(displayName string, data []byte) ([]byte, error) {
 }
 
 const notUTF8 = "the line is not valid UTF-8; the file may be in Latin-1 or Windows-1252"
+
+// checkNUL returns a refusal if text has a NUL byte. Such text can be valid UTF-8, and a parser would
+// not name the cause.
+func checkNUL(displayName string, text []byte) []Note {
+	before, _, found := bytes.Cut(text, []byte{0})
+	if !found {
+		return nil
+	}
+	line := 1 + bytes.Count(before, []byte("\n"))
+	return []Note{{At: lineAt(displayName, line), Text: hasNUL, Hint: saveAsUTF8}}
+}
+
+const hasNUL = "the line has a NUL byte; the file may be in UTF-16"
 
 // hasContent reports whether a line is neither blank nor a comment.
 func hasContent(line []byte) bool {

@@ -94,7 +94,7 @@ func (c *ClusterHandler) toApply(ctx context.Context, req *skeinv1.ApplyRequest)
 	if req.GetAllowUnsupported() {
 		parse = manifest.ParseSupported
 	}
-	list, skipped, warnings, err = parse(ctx, req.GetFilename(), req.GetManifest(), req.GetFileLines(), namespace, c.CustomKind)
+	list, skipped, warnings, err = parse(ctx, req.GetFilename(), req.GetManifest(), namespace, c.CustomKind)
 	if err == nil {
 		err = c.awaitLiveMemory(ctx, list)
 	}

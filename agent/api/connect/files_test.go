@@ -13,28 +13,6 @@ func shopMap(name string) string {
 	return "apiVersion: v1\nkind: ConfigMap\nmetadata: {name: " + name + ", labels: {app: shop}}\n"
 }
 
-func TestManifestInsideProseFilePrunesNothing(t *testing.T) {
-	w := apitest.New(t)
-	files := []string{shopMap("a"), shopMap("b"), "Hi Anna,\n\n```yaml\n" + shopMap("mail") + "```\nbye\n"}
-	text := strings.Join(files[:2], "---\n")
-	starts := []int32{1, 5}
-	if _, _, err := applyAll(w, &skeinv1.ApplyRequest{PruneSelector: "app=shop"}, text); err != nil {
-		t.Fatal(err)
-	}
-	text = text + "---\n" + files[2]
-	starts = append(starts, 9)
-	if got, _, err := applyAll(w, &skeinv1.ApplyRequest{PruneSelector: "app=shop"}, text); err == nil {
-		t.Errorf("apply without FileLines = %s, want an error", got)
-	}
-	got, _, err := applyAll(w, &skeinv1.ApplyRequest{PruneSelector: "app=shop", FileLines: starts}, text)
-	if want := "configmap/a unchanged, configmap/b unchanged, configmap/mail created"; err != nil || got != want {
-		t.Errorf("got %s, %v\nwant %s", got, err, want)
-	}
-	if got, _, err := applyAll(w, &skeinv1.ApplyRequest{PruneSelector: "app=shop", FileLines: append(starts, 17)}, text+"---\n"+"kind: {\n"); err == nil {
-		t.Errorf("apply with a broken file = %s, want an error", got)
-	}
-}
-
 func TestEnforceNamespace(t *testing.T) {
 	w := apitest.New(t)
 	w.MustApply("apiVersion: v1\nkind: Namespace\nmetadata: {name: staging}\n")

@@ -13,7 +13,7 @@ import (
 // manifests parses the manifests of a delete request and counts the objects it skipped.
 func manifests(ctx context.Context, req *skeinv1.DeleteRequest, custom manifest.CustomKinds) (list []manifest.Manifest, skipped int, err error) {
 	namespace := backend.NamespaceOrDefault(req.GetNamespace())
-	list, skipped, err = manifest.ParseNames(ctx, req.GetFilename(), req.GetManifest(), req.GetFileLines(), namespace, custom)
+	list, skipped, err = manifest.ParseNames(ctx, req.GetFilename(), req.GetManifest(), namespace, custom)
 	if err == nil && req.GetEnforceNamespace() {
 		err = manifest.CheckNamespace(list, namespace)
 	}

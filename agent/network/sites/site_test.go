@@ -156,7 +156,7 @@ func TestUnsupportedRestrictionFailsClosed(t *testing.T) {
 	c.wantIssue("a/guarded", sites.Problem, sites.ReasonInvalidAnnotation, "auth-tls-secret")
 
 	c.delete(key("a/guarded"))
-	lenient, _, _, err := manifest.ParseSupported(t.Context(), "t.yaml", []byte(text), nil, "", nil)
+	lenient, _, _, err := manifest.ParseSupported(t.Context(), "t.yaml", []byte(text), "", nil)
 	if err == nil {
 		_, err = c.api.Apply(t.Context(), store.Writer{Can: store.Unrestricted}, lenient, store.ApplyOptions{})
 	}

@@ -82,7 +82,7 @@ func TestParseSupportedSkipsUnusableIngresses(t *testing.T) {
 		if _, err := Parse("x.yaml", data, ""); err == nil {
 			t.Errorf("Parse accepted %s", text)
 		}
-		all, _, skipped, err := ParseSupported(t.Context(), "x.yaml", data, nil, "", nil)
+		all, _, skipped, err := ParseSupported(t.Context(), "x.yaml", data, "", nil)
 		if err != nil || len(all) != 1 || len(skipped) != 1 || !strings.Contains(skipped[0], "was skipped") {
 			t.Errorf("ParseSupported(%s) = %d objects, skipped %q, %v; want 1 object and 1 skipped", text, len(all), skipped, err)
 		}

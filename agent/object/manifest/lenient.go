@@ -10,85 +10,10 @@ import (
 )
 
 // Users sometimes apply text copied from a blog or chat, or a file meant for another tool. This
-// file repairs such input where possible, and otherwise identifies it in the error.
+// file names that cause in the error.
 
-// fence matches a Markdown code fence that was copied along with a manifest. A fence at the start
-// of a line is never part of a valid manifest.
-var fence = regexp.MustCompile("(?m)^```[A-Za-z]*[ \t\r]*$")
-
-// stripFences blanks out code fences, preserving line numbers.
-func stripFences(data []byte) []byte {
-	if !bytes.Contains(data, []byte("```")) {
-		return data
-	}
-	return fence.ReplaceAll(data, nil)
-}
-
-// repair repairs each file in data separately, so that a repair to one file cannot drop part of
-// another. starts holds the first line of each file.
-func repair(data []byte, starts []int32, m *meter) []byte {
-	var out, file []byte
-	next := 0
-	var number int32
-	for line := range bytes.Lines(data) {
-		number++
-		if next < len(starts) && number >= starts[next] {
-			next++
-			out = append(out, repairFile(file, m)...)
-			file = nil
-		}
-		file = append(file, line...)
-	}
-	return append(out, repairFile(file, m)...)
-}
-
-// repairFile undoes copy-and-paste damage. It returns data unchanged if data already parses or if
-// no repair makes it parse.
-func repairFile(data []byte, m *meter) []byte {
-	p := parser{meter: m}
-	for _, repaired := range [][]byte{withPlainSpaces(data), insideFences(data)} {
-		if repaired == nil {
-			continue
-		}
-		if err := p.text(data); err == nil {
-			return data
-		}
-		if err := p.text(repaired); err == nil {
-			return repaired
-		}
-	}
-	return data
-}
-
-// manifestHead matches the start of a YAML or JSON manifest, even one that does not parse.
-var manifestHead = regexp.MustCompile(`(?m)^\W*(?:apiVersion|kind)["']?[ \t]*:|["'](?:apiVersion|kind)["'][ \t]*:`)
-
-// insideFences returns the text inside code fences, with the surrounding prose blanked out. It
-// returns nil if there are no fences. It also returns nil if there is a manifest outside the
-// fences, because that manifest would be dropped.
-func insideFences(data []byte) []byte {
-	if !bytes.Contains(data, []byte("```")) {
-		return nil
-	}
-	var out, prose []byte
-	inside := false
-	for line := range bytes.Lines(data) {
-		switch {
-		case fence.Match(line):
-			inside = !inside
-			out = append(out, "---\n"...)
-		case inside:
-			out = append(out, line...)
-		default:
-			prose = append(prose, line...)
-			out = append(out, '\n')
-		}
-	}
-	if manifestHead.Match(prose) {
-		return nil
-	}
-	return out
-}
+// fence matches a Markdown code fence. A fence inside a block scalar is indented.
+var fence = regexp.MustCompile("^(```|~~~)")
 
 // withLineFeeds converts CR-only line endings to LF.
 func withLineFeeds(data []byte) []byte {
@@ -102,25 +27,9 @@ func withLineFeeds(data []byte) []byte {
 // them as whitespace.
 const noBreak = "\u00a0\u2007\u202f"
 
-// noBreakPositions matches the places where a non-breaking space must be meant as whitespace: in
-// indentation, after a key or a dash, and at the end of a line.
-var noBreakPositions = regexp.MustCompile(`(?m)^[ ` + noBreak + `]*(?:-[ ` + noBreak + `]+)*[\w./-]+:[ ` + noBreak + `]+|^[ ` + noBreak + `]+|[ ` + noBreak + `]+\r?$`)
-
-// withPlainSpaces replaces the non-breaking spaces that noBreakPositions matches with plain spaces.
-// It returns nil if data has no non-breaking spaces.
-func withPlainSpaces(data []byte) []byte {
-	if !bytes.ContainsAny(data, noBreak) {
-		return nil
-	}
-	return noBreakPositions.ReplaceAllFunc(data, func(found []byte) []byte {
-		return bytes.Map(func(r rune) rune {
-			if strings.ContainsRune(noBreak, r) {
-				return ' '
-			}
-			return r
-		}, found)
-	})
-}
+// misplacedNoBreak matches a line with a non-breaking space where YAML needs an ordinary one: in the
+// indentation, or after a dash or a key.
+var misplacedNoBreak = regexp.MustCompile(`^ *(?:-|(?:- +)*[\w./-]+:)? *[` + noBreak + `]`)
 
 // inCurlyQuotes reports whether text is enclosed in typographic quotes, which word processors and
 // web pages substitute for straight ones. YAML treats them as ordinary characters.
@@ -153,7 +62,8 @@ func detectRichText(filename string, data []byte) *Error {
 var template = regexp.MustCompile(`\{\{-?\s*(?:\.(?:Values|Release|Chart|Capabilities|Files|Template)\b|(?:include|template|toYaml|tpl|if|range|with|end|define|else)\b|/\*|\$)`)
 
 // explainParseError returns a more helpful error than err if the cause is easy to overlook. It
-// recognizes web pages, unrendered Helm templates, and characters that only look like YAML syntax.
+// recognizes web pages, Markdown, unrendered Helm templates, and characters that only look like YAML
+// syntax.
 func explainParseError(filename string, data []byte, err error) error {
 	var parseErr *Error
 	if !errors.As(err, &parseErr) {
@@ -166,7 +76,15 @@ func explainParseError(filename string, data []byte, err error) error {
 	for line := range bytes.Lines(data) {
 		n++
 		at := n == parseErr.Line
-		if (at || parseErr.Object == "" && parseErr.Path == "") && template.Match(line) {
+		// A line elsewhere may be part of a string, unless the error is in the syntax.
+		mayBeCause := at || parseErr.Object == "" && parseErr.Path == ""
+		if mayBeCause && fence.Match(line) {
+			return &Error{File: filename, Line: n, Msg: "is a Markdown code fence, not YAML", Hint: "keep only the lines inside the code block"}
+		}
+		if mayBeCause && misplacedNoBreak.Match(line) {
+			return &Error{File: filename, Line: n, Msg: "has a non-breaking space, probably copied from a web page", Hint: "replace it with an ordinary space"}
+		}
+		if mayBeCause && template.Match(line) {
 			return &Error{
 				File: filename, Line: n, Msg: "is an unrendered Helm template",
 				Hint: "render the chart first: helm template NAME CHART | skein apply -f -",

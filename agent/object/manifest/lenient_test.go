@@ -1,8 +1,7 @@
 package manifest
 
 import (
-	"bytes"
-	"encoding/json"
+	"reflect"
 	"strings"
 	"testing"
 
@@ -11,23 +10,40 @@ import (
 	"github.com/skein-dev/skein/agent/object"
 )
 
-func TestParseRepairsPastedText(t *testing.T) {
-	want := parseOne(t, twoContainers)
-	for name, text := range map[string]string{
-		"code fence":                   "```yaml\n" + twoContainers + "```\n",
-		"non-breaking space after key": strings.Replace(strings.Replace(twoContainers, "kind: ", "kind:\u00a0", 1), "replicas: 2", "replicas:\u00a02", 1),
-		"non-breaking space in indent": strings.ReplaceAll(twoContainers, "  ", "\u00a0 "),
-		"code fence with prose":        "Here it is:\n\n```yaml\n" + twoContainers + "```\n\nApply it: now.\n",
-		"CR line endings":              strings.ReplaceAll("# of an old Mac\n"+twoContainers, "\n", "\r"),
-		"trailing non-breaking space":  strings.Replace(twoContainers, "replicas: 2", "replicas: 2\u00a0", 1),
+func TestParseReportsPastedText(t *testing.T) {
+	const (
+		configMap = "apiVersion: v1\nkind: ConfigMap\nmetadata:\n  name: c\n  finalizers:\n  - example.com/a\n"
+		fenced    = ": is a Markdown code fence"
+		spaced    = ": has a non-breaking space"
+	)
+	for name, tt := range map[string]struct{ text, want string }{
+		"code fence":               {"```yaml\n" + configMap + "```\n", "x.yaml:1" + fenced},
+		"closing fence":            {configMap + "```", "x.yaml:7" + fenced},
+		"fence in prose":           {"Here it is:\n\n```yaml\n" + configMap + "```\n\nApply it: now.\n", "x.yaml:3" + fenced},
+		"fence in a later file":    {configMap + "---\nHi Anna,\n\n~~~\n" + configMap + "~~~\n", "x.yaml:10" + fenced},
+		"fenced JSON":              {"```json\n{\"kind\": \"Pod\"}\n```\n", "x.yaml:1" + fenced},
+		"space after a key":        {strings.Replace(configMap, "kind: ", "kind:\u00a0", 1), "x.yaml:2" + spaced},
+		"space after a dash":       {strings.Replace(configMap, "- ", "-\u00a0", 1), "x.yaml:6" + spaced},
+		"space in the indentation": {strings.ReplaceAll(configMap, "  ", "\u00a0 "), "x.yaml:4" + spaced},
+		"space in a string":        {configMap + "data:\n  a: |\n    \u00a0b\nspec: {}\n", "x.yaml:10: "},
+		"UTF-16 without a mark":    {"a\x00:\x00", "x.yaml:1: is not a text file: it has NUL bytes"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			got, err := Parse("x.yaml", []byte(text), "")
-			if err != nil || len(got) != 1 || !sameJSON(got[0].Object, want.Object) {
-				t.Errorf("Parse = %v, %v; want the same object as for the undamaged text", got, err)
+			if got, err := Parse("x.yaml", []byte(tt.text), ""); err == nil || !strings.HasPrefix(err.Error(), tt.want) {
+				t.Errorf("Parse = %v, %v; want the error %s", got, err, tt.want)
 			}
 		})
 	}
+}
+
+func TestParseCarriageReturns(t *testing.T) {
+	got := parseOne(t, strings.ReplaceAll("# a comment\n"+twoContainers, "\n", "\r"))
+	if want := parseOne(t, twoContainers); !reflect.DeepEqual(got.Object, want.Object) {
+		t.Errorf("got %v, want %v", got.Object, want.Object)
+	}
+}
+
+func TestParseKeepsMarkdownInStrings(t *testing.T) {
 	data := "apiVersion: v1\nkind: ConfigMap\nmetadata: {name: c}\ndata:\n  a: |\n    \u00a0x: {{ .Values.y }}\n    ```\n"
 	got, err := Parse("x.yaml", []byte(data), "")
 	if err != nil || got[0].Object.(*corev1.ConfigMap).Data["a"] != "\u00a0x: {{ .Values.y }}\n```\n" {
@@ -132,59 +148,4 @@ func TestUnsupportedKindNames(t *testing.T) {
 			t.Errorf("%s is not recognized: %s", word, msg)
 		}
 	}
-}
-
-func TestFilesAreRepairedSeparately(t *testing.T) {
-	const (
-		good   = "apiVersion: v1\nkind: ConfigMap\nmetadata: {name: %}\n"
-		broken = "apiVersion: v1\nkind: ConfigMap\nmetadata: {name: c\n"
-		mail   = "Hello Anna, this is what we run: see below.\n\n```yaml\napiVersion: v1\nkind: ConfigMap\nmetadata: {name: mail}\n```\n\nRegards: Ben\n"
-	)
-	configMap := func(name string) string { return strings.Replace(good, "%", name, 1) }
-	for name, tt := range map[string]struct {
-		files []string
-		want  string // names, or the error
-	}{
-		"email between manifests":                  {[]string{configMap("a"), mail, configMap("b")}, "a mail b"},
-		"email and invalid manifest":               {[]string{configMap("a"), mail, broken}, "m.yaml:18: invalid YAML"},
-		"email and non-breaking spaces":            {[]string{mail, strings.Replace(configMap("b"), "kind: ", "kind:\u00a0", 1)}, "mail b"},
-		"manifest before email in one file":        {[]string{configMap("a") + "---\n" + mail}, "m.yaml:6: "},
-		"invalid manifest after email in one file": {[]string{mail + "---\n" + broken}, "invalid YAML"},
-		"JSON outside a fence":                     {[]string{`{"metadata": {"name": "a"}, "kind": "ConfigMap", "apiVersion": "v1"}` + "\nand:\n" + mail}, "m.yaml:"},
-		"list file and email":                      {[]string{configMap("a"), "- apiVersion: v1\n  kind: Pod\n", mail}, "expected an object"},
-	} {
-		t.Run(name, func(t *testing.T) {
-			text := ""
-			var starts []int32
-			for _, file := range tt.files {
-				text += "---\n"
-				starts = append(starts, int32(strings.Count(text, "\n"))+1)
-				text += file
-			}
-			got, _, err := ParseFiles("m.yaml", []byte(text), starts, "")
-			if err != nil {
-				if !strings.Contains(err.Error(), tt.want) {
-					t.Errorf("got %v, want %s", err, tt.want)
-				}
-				return
-			}
-			var names []string
-			for _, m := range got {
-				names = append(names, m.Object.GetName())
-			}
-			if strings.Join(names, " ") != tt.want {
-				t.Errorf("got %v, want %s", names, tt.want)
-			}
-			// Without file boundaries, the repair would drop objects, so parsing must fail.
-			if got, err := Parse("m.yaml", []byte(text), ""); len(tt.files) > 1 && err == nil {
-				t.Errorf("parsing as one file succeeded with %v, want an error", got)
-			}
-		})
-	}
-}
-
-func sameJSON(a, b any) bool {
-	x, _ := json.Marshal(a)
-	y, _ := json.Marshal(b)
-	return bytes.Equal(x, y)
 }

@@ -4,7 +4,6 @@
 package manifest
 
 import (
-	"bytes"
 	"cmp"
 	"encoding/json"
 	"errors"
@@ -146,17 +145,9 @@ func prefixPaths(within string, all []*Error) []*Error {
 // and is never dropped. Objects without a namespace get the given one, and all objects are
 // defaulted and validated. The error is an [*Error] that lists up to [maxErrors] problems.
 func Parse(filename string, data []byte, namespace string) ([]Manifest, error) {
-	out, _, err := ParseFiles(filename, data, nil, namespace)
-	return out, err
-}
-
-// ParseFiles is like Parse for several concatenated files; starts holds the 1-based line on which
-// each begins. It also returns the number of List items that it skipped because the cluster
-// generates them.
-func ParseFiles(filename string, data []byte, starts []int32, namespace string) (out []Manifest, generated int, err error) {
 	p := parser{file: filename, namespace: namespace}
-	err = p.files(data, starts)
-	return p.out, p.generated, err
+	err := p.parse(data)
+	return p.out, err
 }
 
 // CheckNamespace returns an error if any namespaced object is in a different namespace.
@@ -174,35 +165,21 @@ func CheckNamespace(all []Manifest, namespace string) error {
 	return join(errs)
 }
 
-// files parses concatenated files. If that fails, it repairs copy-and-paste damage and tries again.
-func (p *parser) files(data []byte, starts []int32) error {
+// parse is like text, but keeps no objects after an error, and explains it.
+func (p *parser) parse(data []byte) error {
 	err := p.text(data)
 	if err == nil || p.meter != nil && p.meter.err != nil {
 		return err
 	}
-	if repaired := repair(data, starts, p.meter); !bytes.Equal(repaired, data) {
-		data = repaired
-		err = p.text(data)
-	}
-	if err != nil {
-		p.out = nil
-		p.generated = 0
-		return explainParseError(p.file, data, err)
-	}
-	return nil
+	p.out = nil
+	return explainParseError(p.file, data, err)
 }
 
-// text parses data without repairing it.
+// text parses the documents in data.
 func (p *parser) text(data []byte) error {
 	if p.namespace == "" {
 		p.namespace = object.DefaultNamespace
 	}
-	p.out = nil
-	p.partial = nil
-	p.generated = 0
-	p.errs = nil
-	p.skipped = nil
-	p.skippedNoop = false
 	p.lineByKey = make(map[state.Key]int)
 	docs, err := read(data, p.meter)
 	if p.meter != nil && p.meter.err != nil {

@@ -10,9 +10,9 @@ import (
 
 // ParseNames is like ParseApplied for callers that only need to identify the objects, such as delete.
 // If the manifest is invalid, it reads only each object's kind, namespace and name.
-func ParseNames(ctx context.Context, filename string, data []byte, starts []int32, namespace string, custom CustomKinds) (out []Manifest, generated int, err error) {
+func ParseNames(ctx context.Context, filename string, data []byte, namespace string, custom CustomKinds) (out []Manifest, generated int, err error) {
 	p := parser{file: filename, namespace: namespace, custom: custom, meter: &meter{ctx: ctx}}
-	if err = p.files(data, starts); err == nil {
+	if err = p.parse(data); err == nil {
 		return p.out, p.generated, nil
 	}
 	docs, readErr := read(data, p.meter)

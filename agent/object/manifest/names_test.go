@@ -21,7 +21,7 @@ apiVersion: v1
 kind: Namespace
 metadata: {name: shop, Labels: {}}
 `
-	list, _, err := ParseNames(t.Context(), "web.yaml", []byte(bad), nil, "", nil)
+	list, _, err := ParseNames(t.Context(), "web.yaml", []byte(bad), "", nil)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -37,7 +37,7 @@ metadata: {name: shop, Labels: {}}
 		"unknown kind":    "{apiVersion: apps/v1, kind: Deploy, metadata: {name: web}}",
 		"unknown version": "{apiVersion: apps/v7, kind: Deployment, metadata: {name: web}}",
 	} {
-		if list, _, err := ParseNames(t.Context(), "web.yaml", []byte(text), nil, "", nil); err == nil {
+		if list, _, err := ParseNames(t.Context(), "web.yaml", []byte(text), "", nil); err == nil {
 			t.Errorf("%s: got %v, want an error", name, list)
 		}
 	}

@@ -4,12 +4,13 @@ import (
 	"context"
 )
 
-// ParseApplied is like ParseFiles, but also returns a message for each object that it skipped
-// because the object would have no effect. It accepts objects of the kinds that custom finds, which
-// may be nil. It reserves the memory for the objects from the claim in ctx; see package inflight.
-func ParseApplied(ctx context.Context, filename string, data []byte, starts []int32, namespace string, custom CustomKinds) (out []Manifest, generated int, skipped []string, err error) {
+// ParseApplied is like Parse, but also returns the number of List items that it skipped because the
+// cluster generates them, and a message for each object that it skipped because the object would
+// have no effect. It accepts objects of the kinds that custom finds, which may be nil. It reserves
+// the memory for the objects from the claim in ctx; see package inflight.
+func ParseApplied(ctx context.Context, filename string, data []byte, namespace string, custom CustomKinds) (out []Manifest, generated int, skipped []string, err error) {
 	p := parser{file: filename, namespace: namespace, custom: custom, meter: &meter{ctx: ctx}}
-	if err := p.files(data, starts); err != nil {
+	if err := p.parse(data); err != nil {
 		return nil, 0, nil, err
 	}
 	return p.out, p.generated, p.skippedMessages(), nil
@@ -25,9 +26,9 @@ func (p *parser) skippedMessages() (msgs []string) {
 // ParseSupported is like ParseApplied, but skips unsupported objects and fields if the remaining
 // objects behave the same without them. skipped has a message for each skipped object; [Warnings]
 // reports skipped fields.
-func ParseSupported(ctx context.Context, filename string, data []byte, starts []int32, namespace string, custom CustomKinds) (out []Manifest, generated int, skipped []string, err error) {
+func ParseSupported(ctx context.Context, filename string, data []byte, namespace string, custom CustomKinds) (out []Manifest, generated int, skipped []string, err error) {
 	p := parser{file: filename, namespace: namespace, custom: custom, skipUnsupported: true, meter: &meter{ctx: ctx}}
-	if err := p.files(data, starts); err != nil {
+	if err := p.parse(data); err != nil {
 		return nil, 0, nil, err
 	}
 	if len(p.out) == 0 && !p.skippedNoop {

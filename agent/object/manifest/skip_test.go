@@ -27,7 +27,7 @@ func TestParseSupported(t *testing.T) {
 	if _, err := Parse("x.yaml", []byte(unsupportedText), ""); err == nil {
 		t.Error("Parse accepted unsupported input")
 	}
-	all, _, skipped, err := ParseSupported(t.Context(), "x.yaml", []byte(unsupportedText), nil, "", nil)
+	all, _, skipped, err := ParseSupported(t.Context(), "x.yaml", []byte(unsupportedText), "", nil)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -53,7 +53,7 @@ func TestParseSupportedKeepsRestrictions(t *testing.T) {
 		"apiVersion: security.istio.io/v1\nkind: AuthorizationPolicy\nmetadata: {name: a}\n",
 		"apiVersion: v1\nkind: Pdo\nmetadata: {name: a}\n",
 	} {
-		if _, _, _, err := ParseSupported(t.Context(), "x.yaml", []byte(text), nil, "", nil); err == nil || !strings.Contains(err.Error(), "x.yaml:") {
+		if _, _, _, err := ParseSupported(t.Context(), "x.yaml", []byte(text), "", nil); err == nil || !strings.Contains(err.Error(), "x.yaml:") {
 			t.Errorf("ParseSupported(%q): got %v, want an error with the file name", text, err)
 		}
 	}
@@ -91,26 +91,26 @@ func TestIgnoredFieldsAreStoredWithWarning(t *testing.T) {
 
 func TestNoopKindsSkipped(t *testing.T) {
 	const watch = "apiVersion: monitoring.coreos.com/v1\nkind: ServiceMonitor\nmetadata: {name: m}\n"
-	all, _, skipped, err := ParseApplied(t.Context(), "m.yaml", []byte(objecttest.Service+"---\n"+watch+"---\napiVersion: storage.k8s.io/v1\nkind: CSIDriver\nmetadata: {name: d}\n"), nil, "", nil)
+	all, _, skipped, err := ParseApplied(t.Context(), "m.yaml", []byte(objecttest.Service+"---\n"+watch+"---\napiVersion: storage.k8s.io/v1\nkind: CSIDriver\nmetadata: {name: d}\n"), "", nil)
 	if err != nil || len(all) != 1 {
 		t.Fatalf("ParseApplied = %d objects, %v; want 1 object", len(all), err)
 	}
 	if len(skipped) != 2 || !strings.HasSuffix(skipped[0], "ServiceMonitor m is ignored: it configures a Prometheus operator") || !strings.Contains(skipped[1], "CSIDriver d is ignored") {
 		t.Errorf("got skipped objects %q, want the ServiceMonitor and the CSIDriver", skipped)
 	}
-	if all, _, skipped, err := ParseApplied(t.Context(), "m.yaml", []byte(watch), nil, "", nil); err != nil || len(all) > 0 || len(skipped) != 1 {
+	if all, _, skipped, err := ParseApplied(t.Context(), "m.yaml", []byte(watch), "", nil); err != nil || len(all) > 0 || len(skipped) != 1 {
 		t.Errorf("manifest with only skipped kinds: got %d objects, skipped %q, %v; want no objects and 1 skipped", len(all), skipped, err)
 	}
-	if all, _, err := ParseNames(t.Context(), "m.yaml", []byte(watch), nil, "", nil); err != nil || len(all) > 0 {
+	if all, _, err := ParseNames(t.Context(), "m.yaml", []byte(watch), "", nil); err != nil || len(all) > 0 {
 		t.Errorf("ParseNames: got %d objects, %v; want none", len(all), err)
 	}
-	if _, _, _, err := ParseApplied(t.Context(), "m.yaml", []byte(objecttest.Service+"---\n"+strings.Replace(watch, "ServiceMonitor", "Prometheus", 1)), nil, "", nil); err == nil {
+	if _, _, _, err := ParseApplied(t.Context(), "m.yaml", []byte(objecttest.Service+"---\n"+strings.Replace(watch, "ServiceMonitor", "Prometheus", 1)), "", nil); err == nil {
 		t.Error("a Prometheus, which runs Pods, was skipped")
 	}
 }
 
 func TestParseNamesSkipsUnknownKinds(t *testing.T) {
-	all, _, err := ParseNames(t.Context(), "x.yaml", []byte(unsupportedText), nil, "", nil)
+	all, _, err := ParseNames(t.Context(), "x.yaml", []byte(unsupportedText), "", nil)
 	if err != nil || len(all) != 1 || all[0].Object.GetName() != "a" {
 		t.Errorf("got %d objects, %v; want only Pod a", len(all), err)
 	}

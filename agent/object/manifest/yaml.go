@@ -85,7 +85,7 @@ func read(data []byte, m *meter) ([]*value, error) {
 		return nil, &treeError{line: 1, msg: fmt.Sprintf("is larger than %d MiB", maxManifest>>20)}
 	}
 	if bytes.IndexByte(data, 0) >= 0 {
-		return nil, &treeError{line: 1, msg: "is not a text file"}
+		return nil, &treeError{line: 1, msg: "is not a text file: it has NUL bytes", hint: "if it is in UTF-16, save it as UTF-8"}
 	}
 	if !utf8.Valid(data) {
 		return nil, &treeError{line: 1 + bytes.Count(data[:invalidUTF8(data)], []byte("\n")), msg: "is not valid UTF-8", hint: "save it as UTF-8"}
@@ -93,7 +93,7 @@ func read(data []byte, m *meter) ([]*value, error) {
 	if err := m.parse(data); err != nil {
 		return nil, err
 	}
-	data = stripFences(withLineFeeds(data))
+	data = withLineFeeds(data)
 	if first := bytes.TrimLeft(data, " \t\r\n"); len(first) > 0 && (first[0] == '{' || first[0] == '[') {
 		docs, jsonErr := readJSONFrom(data, 0, m)
 		var treeErr *treeError

@@ -58,7 +58,7 @@ func TestUnwritableOperatorObjectsAreSkipped(t *testing.T) {
 			if tt.installed {
 				f.MustApply(dials)
 			}
-			list, _, _, err := manifest.ParseSupported(t.Context(), "t.yaml", []byte(tt.text), nil, "default", nil)
+			list, _, _, err := manifest.ParseSupported(t.Context(), "t.yaml", []byte(tt.text), "default", nil)
 			if err != nil {
 				t.Fatal(err)
 			}

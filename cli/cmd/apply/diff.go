@@ -221,7 +221,7 @@ func applyRequest(s *cmdutil.Session, c *cli.Context, dryRun bool) (*skeinv1.App
 		}
 	}
 	return &skeinv1.ApplyRequest{
-		Manifest: manifest.Data, Filename: manifest.Name, FileLines: manifest.FileLines(),
+		Manifest: manifest.Data, Filename: manifest.Name,
 		Namespace: cluster.Namespace, EnforceNamespace: s.NamespaceSet, PruneSelector: selector, AllowUnsupported: c.Bool("allow-unsupported"),
 	}, manifest, cluster, nil
 }

@@ -152,6 +152,7 @@ func (b *dataBuilder) addEnvFile(path string) error {
 	if len(text) > maxData {
 		return clierr.Usage("", "%s is larger than %d MiB", path, maxData>>20)
 	}
+	text = textutil.Decode(text)
 	if !utf8.Valid(text) {
 		return clierr.Usage("use --from-file instead", "%s is not a UTF-8 text file", path)
 	}
@@ -159,7 +160,7 @@ func (b *dataBuilder) addEnvFile(path string) error {
 		b.s.Warn([]string{fmt.Sprintf("%s:%d: %s", path, line, textutil.LoneCRWarning)})
 	}
 	number := 0
-	for line := range bytes.Lines(bytes.TrimPrefix(text, []byte("\uFEFF"))) {
+	for line := range bytes.Lines(text) {
 		number++
 		line = bytes.TrimLeftFunc(bytes.TrimRight(line, "\r\n"), unicode.IsSpace)
 		if len(line) == 0 || line[0] == '#' {

@@ -98,7 +98,6 @@ func deleteObjects(s *cmdutil.Session, c *cli.Context) error {
 	if m != nil {
 		request.Manifest = m.Data
 		request.Filename = m.Name
-		request.FileLines = m.FileLines()
 		request.EnforceNamespace = s.NamespaceSet
 	} else if len(request.GetObjects()) == 0 {
 		fmt.Fprintln(s.Stderr, "nothing to delete")

@@ -17,7 +17,6 @@ import (
 	"connectrpc.com/connect/v2"
 	"github.com/urfave/cli/v2"
 
-	"github.com/skein-dev/skein/cli/compose"
 	"github.com/skein-dev/skein/cli/internal/client"
 	"github.com/skein-dev/skein/cli/internal/clierr"
 	"github.com/skein-dev/skein/cli/internal/cmdutil"
@@ -186,7 +185,7 @@ func openEditor(ctx context.Context, s *cmdutil.Session, file string, text []byt
 	if err != nil {
 		return nil, clierr.Unreadable(err)
 	}
-	return compose.ToUTF8(data), nil
+	return textutil.Decode(data), nil
 }
 
 // editor returns the command line of the user's editor.

@@ -21,6 +21,7 @@ import (
 	"github.com/skein-dev/skein/cli/internal/clierr"
 	"github.com/skein-dev/skein/cli/internal/cmdutil"
 	"github.com/skein-dev/skein/cli/internal/output"
+	"github.com/skein-dev/skein/cli/internal/textutil"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
@@ -55,15 +56,6 @@ type Part struct {
 const MultiFileName = "manifests"
 
 var multiFileLine = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`(?:` + MultiFileName + `:|, first on line )(\d+)`) })
-
-// FileLines returns the line on which each part starts.
-func (m *Manifest) FileLines() []int32 {
-	var lines []int32
-	for _, p := range m.Parts {
-		lines = append(lines, int32(p.Line))
-	}
-	return lines
-}
 
 // Locate rewrites the line numbers in a server error so that they refer to the original files.
 func (m *Manifest) Locate(err error) error {
@@ -152,8 +144,7 @@ func ReadFile(ctx context.Context, s *cmdutil.Session, name string) ([]byte, err
 	return readText(from, displayName)
 }
 
-// readText reads text and converts it to UTF-8. PowerShell's ">" and Notepad's "Unicode" write
-// UTF-16, and other editors add a byte-order mark.
+// readText reads text and converts it to UTF-8.
 func readText(from io.Reader, displayName string) ([]byte, error) {
 	data, err := io.ReadAll(io.LimitReader(from, maxManifestBytes+1))
 	if err != nil {
@@ -162,7 +153,7 @@ func readText(from io.Reader, displayName string) ([]byte, error) {
 	if len(data) > maxManifestBytes {
 		return nil, clierr.Usage("split the manifest into smaller files", "%s is larger than %d MiB", displayName, maxManifestBytes>>20)
 	}
-	return compose.ToUTF8(data), nil
+	return textutil.Decode(data), nil
 }
 
 func Files(c *cli.Context, name string) ([]string, error) {

@@ -41,7 +41,6 @@ func NewRequest(m *Manifest, base *skeinv1.ApplyRequest) *skeinv1.ApplyRequest {
 	request := proto.CloneOf(base)
 	request.Manifest = m.Data
 	request.Filename = m.Name
-	request.FileLines = m.FileLines()
 	request.PruneSelector = ""
 	return request
 }

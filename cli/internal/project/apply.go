@@ -167,6 +167,5 @@ func convertAgain(ctx context.Context, opt *options.Options, cluster *client.Clu
 	}
 
 	request.Manifest = m.Data
-	request.FileLines = m.FileLines()
 	return m, nil
 }

@@ -8,6 +8,7 @@ import (
 	"golang.org/x/crypto/ssh"
 
 	"github.com/skein-dev/skein/cli/internal/clierr"
+	"github.com/skein-dev/skein/cli/internal/textutil"
 )
 
 const hintKeyFile = `pass the signer's .pub file, which has a line such as "ssh-ed25519 AAAA…"`
@@ -27,7 +28,7 @@ func readKeys(name string) ([]ssh.PublicKey, error) {
 	}
 
 	var keys []ssh.PublicKey
-	for i, line := range strings.Split(string(decodeText(data)), "\n") {
+	for i, line := range strings.Split(string(textutil.Decode(data)), "\n") {
 		line = strings.TrimSpace(line)
 		if line == "" || strings.HasPrefix(line, "#") {
 			continue

@@ -11,6 +11,7 @@ import (
 	"golang.org/x/crypto/ssh"
 
 	"github.com/skein-dev/skein/cli/internal/clierr"
+	"github.com/skein-dev/skein/cli/internal/textutil"
 )
 
 const (
@@ -33,7 +34,7 @@ func verifySignature(ctx context.Context, src source, sums []byte, keys []ssh.Pu
 	}
 
 	const hintDownload = "download the release again; if the error remains, do not install it"
-	armored = decodeText(armored)
+	armored = textutil.Decode(armored)
 	if !bytes.Contains(armored, []byte(signatureHeader)) {
 		return "", clierr.Failed(hintSign, "%s in %s is not an SSH signature: the line %q is missing", signatureName, src, signatureHeader)
 	}

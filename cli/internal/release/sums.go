@@ -10,10 +10,9 @@ import (
 	"strings"
 
 	"golang.org/x/crypto/ssh"
-	"golang.org/x/text/encoding/unicode"
-	"golang.org/x/text/transform"
 
 	"github.com/skein-dev/skein/cli/internal/clierr"
+	"github.com/skein-dev/skein/cli/internal/textutil"
 )
 
 const sumsName = "SHA256SUMS"
@@ -73,7 +72,7 @@ func parseSums(text []byte) map[string]string {
 		sums[strings.TrimPrefix(name, "./")] = strings.ToLower(checksum)
 	}
 
-	for line := range strings.Lines(string(decodeText(text))) {
+	for line := range strings.Lines(string(textutil.Decode(text))) {
 		line = strings.TrimSpace(line)
 		if m := plainSum.FindStringSubmatch(line); m != nil {
 			add(m[2], m[1])
@@ -82,14 +81,4 @@ func parseSums(text []byte) map[string]string {
 		}
 	}
 	return sums
-}
-
-// decodeText converts text that starts with a byte order mark to UTF-8 without the mark. It returns
-// other text unchanged.
-func decodeText(text []byte) []byte {
-	decoded, _, err := transform.Bytes(unicode.BOMOverride(transform.Nop), text)
-	if err != nil {
-		return text
-	}
-	return decoded
 }

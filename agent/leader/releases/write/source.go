@@ -49,7 +49,7 @@ func (c *Client) SubmittedSource(ctx context.Context, h *history.Copy, user Acto
 	if req.GetAllowUnsupported() {
 		parse = manifest.ParseSupported
 	}
-	s.manifests, _, _, err = parse(ctx, req.GetFilename(), req.GetManifest(), req.GetFileLines(), h.Namespace, nil)
+	s.manifests, _, _, err = parse(ctx, req.GetFilename(), req.GetManifest(), h.Namespace, nil)
 	if req.GetAllowUnsupported() {
 		s.manifests, _ = c.cfg.Objects().SkipUnavailable(user.Writer, s.manifests)
 	}
