@@ -28,7 +28,7 @@ type leadership struct {
 	once sync.Once
 
 	mu    sync.Mutex
-	ready bool // entries from earlier terms have been applied
+	ready bool // entries from earlier terms have been applied, and the term is prepared
 }
 
 func (r *leadership) end() { r.once.Do(func() { close(r.lost) }) }
@@ -163,6 +163,12 @@ func (n *Node) runTerm(ctx context.Context, r *raft.Raft, lead *leadership) erro
 	if !n.establishLeadership(term, r, lead) {
 		return nil
 	}
+	if prepared, err := n.prepareTerm(term, r, lead); !prepared {
+		return err
+	}
+	if !n.markReady(r, lead) {
+		return nil
+	}
 	n.log.InfoContext(ctx, "leading", "term", lead.term)
 	var duties sync.WaitGroup
 	for _, duty := range n.duties {
@@ -196,6 +202,11 @@ func (n *Node) establishLeadership(ctx context.Context, r *raft.Raft, lead *lead
 			return false
 		}
 	}
+	return true
+}
+
+// markReady lets this node act as the leader, and reports whether it still is.
+func (n *Node) markReady(r *raft.Raft, lead *leadership) bool {
 	lead.mu.Lock()
 	lead.ready = true
 	lead.mu.Unlock()

@@ -130,6 +130,7 @@ type Node struct {
 	inFlight chan struct{} // has an element for each entry that is proposed but not yet applied
 	reserved Reservations
 	duties   []Duty
+	prepare  Preparation // may be nil
 
 	raft            atomic.Pointer[raft.Raft]  // nil before and after Run
 	leadership      atomic.Pointer[leadership] // nil unless this node leads
