@@ -1,7 +1,6 @@
 package agent
 
 import (
-	"context"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
@@ -10,21 +9,16 @@ import (
 	"github.com/skein-dev/skein/runtime/volume/mirror/blockdev"
 )
 
-const (
-	// mirrorProbeInterval is how often a host that lacks support for mirrored volumes is checked again.
-	mirrorProbeInterval = time.Minute
-	// mirrorProcessTimeout is how long the first status waits to learn the mirror process's version.
-	mirrorProcessTimeout = 2 * time.Second
-)
+// mirrorProbeInterval is how often a host that lacks support for mirrored volumes is checked again.
+const mirrorProbeInterval = time.Minute
 
 // A supportReporter adds to the node's status which volumes the node can hold. It is not safe for
 // concurrent use.
 type supportReporter struct {
 	agent *Agent
 
-	mirrors      bool      // the host supports mirrored volumes; it is not probed again
-	probedAt     time.Time // zero before the first probe
-	processKnown bool      // the supervisor has reached the mirror process, or found that there is none
+	mirrors  bool      // the host supports mirrored volumes; it is not probed again
+	probedAt time.Time // zero before the first probe
 }
 
 // A quotaStore is a VolumeStore that can enforce the size of a directory.
@@ -33,7 +27,6 @@ type quotaStore interface{ EnforcesSizes() bool }
 func (r *supportReporter) addTo(status *corev1.NodeStatus) {
 	support := storage.NodeSupport{NoMirrors: r.agent.mirrorModel == nil}
 	if r.agent.mirrors != nil {
-		support.OldProcess = r.oldProcess()
 		support.NoMirrors = !r.probeMirrors()
 	}
 
@@ -59,18 +52,4 @@ func (r *supportReporter) probeMirrors() bool {
 	r.mirrors = err == nil
 	r.probedAt = time.Now()
 	return r.mirrors
-}
-
-// oldProcess reports whether the mirror process may be one without thin volumes. The first call waits
-// for the answer. Otherwise each restart of an agent would briefly give new claims a directory.
-func (r *supportReporter) oldProcess() bool {
-	if r.probedAt.IsZero() {
-		ctx, cancel := context.WithTimeout(context.Background(), mirrorProcessTimeout)
-		defer cancel()
-		r.agent.mirrors.AwaitProcess(ctx)
-	}
-
-	predatesThin, known := r.agent.mirrors.ProcessPredatesThin()
-	r.processKnown = r.processKnown || known
-	return predatesThin || !r.processKnown
 }

@@ -275,10 +275,6 @@ type CopySpec struct {
 // ErrNoInput indicates that a container was started without stdin.
 var ErrNoInput = errors.New("the container was started without stdin")
 
-// ErrOldShim indicates that the running shim is too old to support terminals and stdin, and must be
-// reloaded.
-var ErrOldShim = errors.New("not supported until this node's shim is reloaded")
-
 // ErrThawed indicates that frozen Pods resumed before the work passed to Freeze had finished.
 var ErrThawed = errors.New("the Pod resumed too early")
 

@@ -7,7 +7,6 @@ import (
 	"errors"
 	"io"
 	"os"
-	"path/filepath"
 	"runtime"
 	"strings"
 	"sync"
@@ -181,24 +180,5 @@ func TestAttachDoesNotLeak(t *testing.T) {
 		if time.Now().After(limit) {
 			t.Fatalf("got %d goroutines and %d descriptors, want at most %d and %d", g, f, goroutines, files)
 		}
-	}
-}
-
-// Stdin and terminals are refused unless the shim advertises support for them.
-func TestStdinRequiresNewShim(t *testing.T) {
-	if runUnderShim(t) {
-		return
-	}
-	s := newFixture(t)
-	s.serve()
-	features := s.shim.Features()
-	moved := filepath.Join(s.dir, "features")
-	s.must(os.Rename(features, moved))
-	defer func() { s.must(os.Rename(moved, features)) }()
-	spec := s.newSpec("lines")
-	spec.Stdin = true
-	s.prepare("pod")
-	if err := s.Start(t.Context(), spec); !errors.Is(err, container.ErrOldShim) {
-		t.Errorf("Start: got %v, want ErrOldShim", err)
 	}
 }

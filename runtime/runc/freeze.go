@@ -21,9 +21,6 @@ func (d *Driver) Freeze(ctx context.Context, pods []string, timeout time.Duratio
 			return err
 		}
 	}
-	if !d.shim.Supports(shim.FeatureFreeze) {
-		return fmt.Errorf("freeze Pods: %w", container.ErrOldShim)
-	}
 	if !d.groups.unified && d.groups.mountPoints["freezer"] == "" {
 		return errors.New("freeze Pods: this node's kernel has no freezer cgroup")
 	}

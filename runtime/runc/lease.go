@@ -2,7 +2,6 @@ package runc
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -71,9 +70,6 @@ func (d *Driver) watchLeaseFreezes(ctx context.Context) error {
 func (d *Driver) LeaseGroups(pod string) ([]string, error) {
 	if err := checkPod(pod); err != nil {
 		return nil, err
-	}
-	if !d.shim.Supports(shim.FeatureMirror) {
-		return nil, errors.New(`the running shim is too old for mirrored volumes; run "systemctl reload skein" on the node`)
 	}
 	d.recordLapse(pod)
 	return d.groups.freezers(d.podCgroup(pod)), nil

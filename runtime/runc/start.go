@@ -81,10 +81,6 @@ func (d *Driver) start(ctx context.Context, spec container.Spec) error {
 		return err
 	}
 	d.cfg.step("spec")
-	// The shim opens the log concurrently with the steps below.
-	if (spec.TTY || spec.Stdin) && !d.shim.Supports(shim.FeatureInput) {
-		return temporarySpecError(fmt.Errorf("stdin and terminals: %w", container.ErrOldShim))
-	}
 	streams, err := d.shim.OpenLog(id.String(), shim.LogOptions{Limit: spec.LogLimit, Input: spec.Stdin, Terminal: spec.TTY})
 	if err != nil {
 		return fmt.Errorf("create log: %w", err)

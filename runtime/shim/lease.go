@@ -53,7 +53,7 @@ func (l Lease) encode() []byte {
 // WriteLease sets or renews the lease of a Pod.
 func (d Dir) WriteLease(pod string, l Lease) error {
 	onDisk := filepath.Join(d.Leases(), pod)
-	if !d.Supports(FeatureMemory) || !exists(d.Memory()) {
+	if !exists(d.Memory()) {
 		return atomicfile.WriteUnsynced(onDisk, l.encode())
 	}
 	if err := os.MkdirAll(d.MemoryLeases(), 0o700); err != nil {

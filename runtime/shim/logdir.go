@@ -51,10 +51,10 @@ func (d Dir) RemovePipe(id, name string) error {
 	return err
 }
 
-// createPipeDir creates and returns the directory for a container's FIFOs. If the shim does not
-// support in-memory FIFOs, it returns tmp, the log directory that is being created.
+// createPipeDir creates and returns the directory for a container's FIFOs. If there is no
+// directory in memory, it returns tmp, the log directory that is being created.
 func (d Dir) createPipeDir(id, tmp string) (string, error) {
-	if !d.Supports(FeatureMemory) || !exists(d.Memory()) {
+	if !exists(d.Memory()) {
 		return tmp, nil
 	}
 	return d.pipes(id), os.MkdirAll(d.pipes(id), 0o700)

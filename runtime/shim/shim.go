@@ -12,7 +12,7 @@
 //	                        owner in the form of agent.state
 //	reload                  NUL-separated command that SIGHUP executes to replace the shim and
 //	                        the agent; if absent, the shim re-executes itself and keeps the agent
-//	features                the shim's PID and the features that older shims lack
+//	features                the shim's PID and its features
 //	exits/PID-START         exit status of an orphan
 //	logs/ID/                log of one container; see [Dir.OpenLog]
 //	logs/ID.end             the agent's request to finish that log
@@ -172,26 +172,8 @@ func Environ() []string {
 	return append(env, TracebackEnv+"=crash")
 }
 
-// Features that older shims lack.
-const (
-	FeatureInput  = "input"  // holds terminals and stdin
-	FeatureMemory = "memory" // reads FIFOs and leases from [Dir.Memory]
-	FeatureFreeze = "freeze" // freezes Pods on request; see [Freeze]
-	FeatureMirror = "mirror" // enforces the leases of mirrored volumes; see [MirrorSuffix]
-)
-
-// WriteFeatures advertises this shim's features. The shim calls it once the features are usable.
+// WriteFeatures advertises this shim's features once they are usable. Only an agent of 0.7.0 reads them,
+// while a reload replaces it.
 func (d Dir) WriteFeatures(pid int) error {
-	return atomicfile.WriteUnsynced(d.Features(), []byte(strconv.Itoa(pid)+" "+strings.Join([]string{FeatureInput, FeatureMemory, FeatureFreeze, FeatureMirror}, " ")+"\n"))
-}
-
-// Supports reports whether the shim that serves this directory has a feature.
-func (d Dir) Supports(feature string) bool {
-	text, err := os.ReadFile(d.Features())
-	if err != nil {
-		return false
-	}
-	pid, err := ReadPID(d.ShimPID())
-	f := strings.Fields(string(text))
-	return err == nil && len(f) > 0 && f[0] == strconv.Itoa(pid) && slices.Contains(f[1:], feature)
+	return atomicfile.WriteUnsynced(d.Features(), []byte(strconv.Itoa(pid)+" input memory freeze mirror\n"))
 }

@@ -177,7 +177,6 @@ func (s *Supervisor) serve(ctx context.Context, conn *net.UnixConn) (heard bool,
 		switch {
 		case event.Copies != nil:
 			s.setProcessVersion(event.Version)
-			s.canPause.Store(event.CanPause)
 			copies = event.Copies
 			s.handleStatus(client, copies)
 		case event.Update != nil:

@@ -78,9 +78,6 @@ func (s *Supervisor) CloneVolumes(
 	if !fits {
 		return s.refuseClone(sources, "the disk has no room for the images"), nil
 	}
-	if !s.canPause.Load() {
-		return s.refuseClone(sources, "the mirror process runs an older version"), nil
-	}
 	if err := c.join(ctx, stageReady, joinTimeout); err != nil {
 		return nil, err
 	}

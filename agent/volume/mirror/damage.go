@@ -258,10 +258,6 @@ type export struct {
 
 // damageOfRead returns the damage among the blocks that a read has returned. device is its export.
 func (s *Supervisor) damageOfRead(ctx context.Context, r *activeRead, device *os.File) (damage.Report, error) {
-	if !r.verified {
-		return damage.Report{}, nil
-	}
-
 	askCtx, cancel := context.WithTimeoutCause(ctx, readRequestTimeout, errReadTimeout)
 	defer cancel()
 	answer, err := r.client.ask(askCtx, process.Request{Read: &process.Read{Name: r.name, ListDamaged: true}})

@@ -25,11 +25,7 @@ func (s *Supervisor) takeJointSnapshot(ctx context.Context, req process.Cut) err
 		return err
 	}
 
-	take := s.cutFrozen
-	if s.canPause.Load() {
-		take = s.cutPaused
-	}
-	if err := take(ctx, req); err != nil {
+	if err := s.cutPaused(ctx, req); err != nil {
 		return err
 	}
 
@@ -73,22 +69,6 @@ func (s *Supervisor) pauseJointly(
 		return err
 	}
 	return nil
-}
-
-// cutFrozen freezes the Pods instead, because the mirror process of release 0.5.0 cannot pause. The
-// kernel may still write to the devices, but only data from before the freeze. The shim ends the
-// freeze if the agent does not.
-func (s *Supervisor) cutFrozen(ctx context.Context, req process.Cut) error {
-	if err := s.joinCut(ctx, req.ID, storage.CutFlushed, joinTimeout); err != nil {
-		return err
-	}
-
-	return s.cfg.Hooks().FreezeVolumes(ctx, volumesOf(req), mirror.PauseTimeout, func(ctx context.Context) error {
-		if err := s.joinCut(ctx, req.ID, storage.CutPaused, mirror.PauseTimeout); err != nil {
-			return err
-		}
-		return s.callForCut(ctx, process.Request{Cut: &req})
-	})
 }
 
 // joinCut waits until all nodes of a cut have reached a stage.

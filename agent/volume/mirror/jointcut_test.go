@@ -103,23 +103,19 @@ func TestJointCutWaitsForOtherNodesAtEachStage(t *testing.T) {
 	t.Parallel()
 	const (
 		paused = "before-copy prepared flush flushed pause paused cut after-copy"
-		frozen = "before-copy prepared flushed freeze paused plain-cut thaw after-copy"
 	)
 	for name, tt := range map[string]struct {
-		oldProcess bool
-		failing    string
-		final      bool
-		want       string
-		wantVoid   bool
+		failing  string
+		final    bool
+		want     string
+		wantVoid bool
 	}{
-		"success":        {want: paused},
-		"expired pause":  {failing: "cut", want: paused, wantVoid: true},
-		"no room":        {failing: "cut", final: true, want: paused},
-		"failed hook":    {failing: "before-copy", want: "before-copy after-copy"},
-		"absent node":    {failing: "prepared", want: "before-copy prepared after-copy", wantVoid: true},
-		"lost leader":    {failing: "paused", want: "before-copy prepared flush flushed pause paused resume after-copy", wantVoid: true},
-		"old process":    {oldProcess: true, want: frozen},
-		"expired freeze": {oldProcess: true, failing: "thaw", want: frozen, wantVoid: true},
+		"success":       {want: paused},
+		"expired pause": {failing: "cut", want: paused, wantVoid: true},
+		"no room":       {failing: "cut", final: true, want: paused},
+		"failed hook":   {failing: "before-copy", want: "before-copy after-copy"},
+		"absent node":   {failing: "prepared", want: "before-copy prepared after-copy", wantVoid: true},
+		"lost leader":   {failing: "paused", want: "before-copy prepared flush flushed pause paused resume after-copy", wantVoid: true},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -128,7 +124,6 @@ func TestJointCutWaitsForOtherNodesAtEachStage(t *testing.T) {
 			s.cfg.Hooks = func() freeze.Pods { return script }
 			s.cfg.Leader = func() (string, Leader) { return "n2", script }
 			s.client = script.connect(t)
-			s.canPause.Store(!tt.oldProcess)
 			s.copies = map[string]mirrorstate.Status{"v": {Snapshots: mirrorstate.Snapshots{List: []mirrorstate.Snapshot{{ID: "a"}}}}}
 
 			cut := &cut{request: process.Cut{ID: "a", Devices: []process.DeviceRef{{Volume: "v", Epoch: 1}}}, joint: true}

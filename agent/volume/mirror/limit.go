@@ -149,7 +149,7 @@ func (m *mount) syncLimit(ctx context.Context, status mirrorstate.Status) (exhau
 	return exhausted
 }
 
-// mustTrimHeld is false with a mirror process of release 0.5.0, which would drop the snapshots. The
+// mustTrimHeld is false if the mirror process lacks the limit, because it would drop the snapshots. The
 // caller holds m.busy.
 func (m *mount) mustTrimHeld() bool { return !m.limitFailed && m.deletions.mustTrimHeld() }
 

@@ -79,7 +79,7 @@ type mount struct {
 type idleState struct {
 	at      time.Time
 	written uint64
-	flushes uint64 // a process of release 0.4.0 counts only these
+	flushes uint64
 }
 
 // isIdle reports whether a sync can be skipped. The caller holds supervisor.mu.

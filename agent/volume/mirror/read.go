@@ -107,9 +107,8 @@ func (s *Supervisor) readAdmitted(ctx context.Context, volume, snapshot string, 
 
 // An activeRead is an export of the mirror process.
 type activeRead struct {
-	client   *client // the export ends with this connection
-	name     string
-	verified bool // see process.Event
+	client *client // the export ends with this connection
+	name   string
 }
 
 // read is like readAdmitted, without the limit on the number of reads.
@@ -195,14 +194,13 @@ func (s *Supervisor) tryStartRead(ctx context.Context, start *process.Read) (*ac
 		return nil, errNoProcess
 	}
 
-	answer, err := client.ask(ctx, process.Request{Read: start})
-	if err != nil {
+	if _, err := client.ask(ctx, process.Request{Read: start}); err != nil {
 		// Both steps are needed only if the export has succeeded after all.
 		_, _ = endRead(ctx, client, start.Name)
 		_ = blockdev.Unmount(process.ReadPath(s.cfg.RunDir, start.Name))
 		return nil, err
 	}
-	return &activeRead{client: client, name: start.Name, verified: answer.Verified}, nil
+	return &activeRead{client: client, name: start.Name}, nil
 }
 
 // endRead ends an export, and returns an error if its content may have been wrong. It sends the

@@ -1,7 +1,6 @@
 package mirror
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -11,12 +10,8 @@ import (
 	"github.com/skein-dev/skein/runtime/volume/mirror/blockdev"
 )
 
-const (
-	// unreportedVersion is the only release whose mirror process does not report its version.
-	unreportedVersion = "v0.4.0"
-	// exitTimeout is how long a mirror process may take to close its copies and exit.
-	exitTimeout = 30 * time.Second
-)
+// exitTimeout is how long a mirror process may take to close its copies and exit.
+const exitTimeout = 30 * time.Second
 
 func (s *Supervisor) setProcessVersion(version string) {
 	s.mu.Lock()
@@ -24,7 +19,7 @@ func (s *Supervisor) setProcessVersion(version string) {
 
 	s.oldProcess = ""
 	if version != s.cfg.Version {
-		s.oldProcess = cmp.Or(version, unreportedVersion)
+		s.oldProcess = version
 	}
 }
 

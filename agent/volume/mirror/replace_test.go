@@ -40,7 +40,7 @@ func connectedPair(t *testing.T) (ends [2]*net.UnixConn) {
 
 func TestVersionOfProcessIsReported(t *testing.T) {
 	t.Parallel()
-	for sent, want := range map[string]string{"": "v0.4.0", "v0.5.0": "v0.5.0", "v0.6.0": "", "v0.7.0": "v0.7.0"} {
+	for sent, want := range map[string]string{"v0.5.0": "v0.5.0", "v0.6.0": "", "v0.7.0": "v0.7.0"} {
 		s := newIdleSupervisor(t)
 		s.cfg.Version = "v0.6.0"
 		if _, known := s.OldProcess(); known {

@@ -52,12 +52,7 @@ func (s samples) slowdown() (worst storage.MirrorSlowdown) {
 		return worst
 	}
 
-	// A mirror process from release 0.4.0 measures only the total duration of flushes.
 	newest := s[len(s)-1].status
-	if newest.Written == 0 {
-		return s.slowdownBy("", func(status mirrorstate.Status) time.Duration { return status.FlushTime })
-	}
-
 	for _, mirror := range newest.Mirrors {
 		found := s.slowdownBy(mirror.Node, func(status mirrorstate.Status) time.Duration { return delayBy(status, mirror.Node) })
 		if found.Percent > worst.Percent {

@@ -13,7 +13,6 @@ import (
 	"reflect"
 	"slices"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
@@ -118,8 +117,6 @@ type Supervisor struct {
 	cannotReserve  bool // guarded by starting
 	// deleting is held while snapshots are deleted.
 	deleting sync.Mutex
-
-	canPause atomic.Bool // see process.Event
 
 	// These two fields belong to readAssignment. The row is not newer than the assignment.
 	assignment    *storage.VolumeAssignment
@@ -340,7 +337,6 @@ func (s *Supervisor) plan(assigned map[string]storage.NodeMirror) (*process.Desi
 	copies := s.copies
 	stopped := s.stopped
 	reading := s.reads > 0
-	supportsThin := s.oldProcess != unreportedVersion
 	s.mu.Unlock()
 
 	problems := map[string]string{}
@@ -360,11 +356,6 @@ func (s *Supervisor) plan(assigned map[string]storage.NodeMirror) (*process.Desi
 	for _, id := range slices.Sorted(maps.Keys(assigned)) {
 		entry := assigned[id]
 		if entry.Remove || stopped {
-			continue
-		}
-
-		if entry.Record.Thin && !supportsThin {
-			problems[id] = errThinUnsupported.Error()
 			continue
 		}
 

@@ -1,7 +1,6 @@
 package mirror
 
 import (
-	"errors"
 	"fmt"
 
 	"github.com/skein-dev/skein/internal/storage/headroom"
@@ -14,10 +13,6 @@ import (
 // tightPercent is the free space of a disk below which thin volumes are trimmed at once. By default,
 // unused images are deleted from there on too, well before thin writes stop.
 const tightPercent = 15
-
-// errThinUnsupported is the problem of a thin copy on a node whose process would reserve its whole size.
-var errThinUnsupported = errors.New("the node's mirror process is from release 0.4.0 and cannot store thin volumes; " +
-	`run "skein cluster upgrade --replace-mirror-processes"`)
 
 // errDiskFull is the problem of a conversion whose thin volume has no room.
 var errDiskFull = fmt.Errorf("%w on the node's disk", volume.ErrNoSpace)

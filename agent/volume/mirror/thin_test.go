@@ -9,34 +9,12 @@ import (
 	"testing"
 	"time"
 
-	"github.com/skein-dev/skein/agent/auth/identity"
 	"github.com/skein-dev/skein/agent/object/storage"
 	"github.com/skein-dev/skein/internal/storage/mirrorstate"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 	"github.com/skein-dev/skein/runtime/volume"
 	"github.com/skein-dev/skein/runtime/volume/mirror"
 )
-
-func TestThinRecordIsNotGivenToOldProcess(t *testing.T) {
-	t.Parallel()
-	for version, want := range map[string]bool{"": false, "v0.5.0": true, "v0.6.0": true} {
-		s := newIdleSupervisor(t)
-		s.cfg.Version = "v0.6.0"
-		s.cfg.Identity = func() identity.Delegation { return identity.Delegation{} }
-		s.setProcessVersion(version)
-		s.setCopies(map[string]mirrorstate.Status{"thin": {}, "reserved": {}})
-
-		desired, problems := s.plan(map[string]storage.NodeMirror{"thin": {Record: mirrorstate.Record{Thin: true}}, "reserved": {}})
-		_, hasThin := desired.Volumes["thin"]
-		_, hasReserved := desired.Volumes["reserved"]
-		if hasThin != want || !hasReserved {
-			t.Errorf("the process of version %q is given %v", version, desired.Volumes)
-		}
-		if hasRemedy := strings.Contains(problems["thin"], "--replace-mirror-processes"); hasRemedy == want {
-			t.Errorf("with version %q, the problems are %v", version, problems)
-		}
-	}
-}
 
 // writeImage gives the copy of the volume "v" an image with a MiB of data.
 func writeImage(t *testing.T, s *Supervisor) {

@@ -12,8 +12,8 @@ import (
 )
 
 // A fence freezes and kills Pods whose lease has expired. All of its state is in files, so a
-// re-executed shim continues where the previous one stopped. Older agents write leases to disk.
-// Those leases get a separate fence, because reading them blocks while the disk hangs.
+// re-executed shim continues where the previous one stopped. Without a directory in memory, leases
+// are on disk. Those get a separate fence, because reading them blocks while the disk hangs.
 type fence struct {
 	dir    shim.Dir
 	leases string // lease directory

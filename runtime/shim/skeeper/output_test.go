@@ -14,7 +14,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/skein-dev/skein/internal/storage/atomicfile"
 	"github.com/skein-dev/skein/runtime/shim"
 )
 
@@ -109,7 +108,7 @@ func TestOutputOutlivesShims(t *testing.T) {
 	}
 }
 
-// FIFOs are in memory if the directory exists and the shim supports it. The shim also handles FIFOs
+// FIFOs are in memory if the directory exists. The shim also handles FIFOs
 // on disk, and FIFOs that disappeared in a reboot.
 func TestFIFOsAreInMemory(t *testing.T) {
 	t.Parallel()
@@ -118,25 +117,22 @@ func TestFIFOsAreInMemory(t *testing.T) {
 	s.expect("agent")
 	before, _ := s.open("before", 0)
 	s.must(os.Mkdir(s.dir.Memory(), 0o700))
-	s.must(atomicfile.WriteUnsynced(s.dir.Features(), []byte(strconv.Itoa(s.cmd.Process.Pid)+" "+shim.FeatureInput+"\n")))
-	old, _ := s.open("old", 0) // as for an older shim
-	s.must(s.dir.WriteFeatures(s.cmd.Process.Pid))
 	c, _ := s.open("c", 0)
 	_, _ = s.open("boot", 0)
-	for id, want := range map[string]string{"before": s.dir.LogDir("before"), "old": s.dir.LogDir("old"), "c": s.dir.Memory(), "boot": s.dir.Memory()} {
+	for id, want := range map[string]string{"before": s.dir.LogDir("before"), "c": s.dir.Memory(), "boot": s.dir.Memory()} {
 		if path := s.dir.Pipe(id, shim.PipeOut); !exists(path) || !strings.HasPrefix(path, want+"/") {
 			t.Errorf("the FIFO of %s is %s, want it in %s", id, path, want)
 		}
 	}
 	_ = s.cmd.Process.Kill()
 	_ = s.cmd.Wait()
-	for _, f := range []*os.File{before, old, c} {
+	for _, f := range []*os.File{before, c} {
 		_, _ = f.WriteString("hello\n")
 	}
 	s.must(os.RemoveAll(filepath.Dir(s.dir.Pipe("boot", shim.PipeOut))))
 	s.start()
 	s.expect("agent")
-	for _, id := range []string{"before", "old", "c"} {
+	for _, id := range []string{"before", "c"} {
 		if got := s.text(id); got != "1hello\n" {
 			t.Errorf("log of %s = %q, want one line on stdout", id, got)
 		}

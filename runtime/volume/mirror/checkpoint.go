@@ -143,7 +143,7 @@ func (p *primary) sendCheckpoint() {
 	for _, peer := range slices.Clone(p.peers) { // send releases mu
 		if peer.hasSynced() {
 			s := peer.stream
-			s.send(s.settleFrame(p.image.checkpoint(), stageSynced, s.dirtyOnPrimary()))
+			s.send(settleFrame(p.image.checkpoint(), stageSynced, s.dirtyOnPrimary()))
 		}
 	}
 }

@@ -83,11 +83,8 @@ type node struct {
 	listed     map[string]bool // the snapshots that the node must have
 	// mayLoseSnapshots is true once the disk has been full or has lost data.
 	mayLoseSnapshots bool
-	// oldProcess makes the node's next process claim not to support snapshots.
+	// oldProcess makes the node's next process answer as a mirror of release 0.6.0.
 	oldProcess bool
-
-	// noTransfers makes the node's next process, as a mirror, behave like that of release 0.5.0.
-	noTransfers bool
 }
 
 type process struct {
@@ -268,11 +265,8 @@ func (c *cluster) boot(n *node) {
 	if meta, _ := mirror.ReadMeta(n.disk.Mount()); meta.Record.Revision > 0 && c.intN(2) == 0 {
 		record = meta.Record
 	}
-	var old, noTransfers bool
-	c.locked(func() {
-		old = n.oldProcess
-		noTransfers = n.noTransfers
-	})
+	var old bool
+	c.locked(func() { old = n.oldProcess })
 	p.copy = mirror.New(mirror.Config{
 		Volume: volumeID, Node: n.name, Disk: n.disk.Mount(), Changed: changed.Notify, Now: c.now, Limiter: n.limiter, Logger: log,
 		SafeResync: n.safeResync.Load,
@@ -281,11 +275,7 @@ func (c *cluster) boot(n *node) {
 		},
 		KeepOverwritten: func() bool { return c.keepOverwritten },
 		Dial: func(ctx context.Context, to string) (net.Conn, error) {
-			conn, err := c.network.Dial(ctx, n.name, to)
-			if old && err == nil {
-				conn = oldConn{conn}
-			}
-			return conn, err
+			return c.network.Dial(ctx, n.name, to)
 		},
 		Propose: func(ctx context.Context, proposal mirrorstate.Proposal) (mirrorstate.Record, error) {
 			return c.propose(ctx, n, proposal)
@@ -301,9 +291,6 @@ func (c *cluster) boot(n *node) {
 		defer conn.Close()
 		if old {
 			conn = oldConn{conn}
-		}
-		if noTransfers {
-			conn = noTransfersConn{conn}
 		}
 		if h, err := mirror.ReadHello(conn); err == nil {
 			p.copy.Serve(conn, from, h)
@@ -336,24 +323,11 @@ func (c *cluster) boot(n *node) {
 	})
 }
 
-// An oldConn hides each end's support for snapshots and packed bitmaps from the other.
+// An oldConn makes a mirror's welcome that of release 0.6.0.
 type oldConn struct{ net.Conn }
 
 func (c oldConn) Write(p []byte) (int, error) {
-	return c.Conn.Write(hideSupport(p))
-}
-
-func (c oldConn) Read(p []byte) (int, error) {
-	n, err := c.Conn.Read(p)
-	copy(p, hideSupport(p[:n]))
-	return n, err
-}
-
-func hideSupport(message []byte) []byte {
-	message = hideTransfers(message)
-	message = bytes.Replace(message, []byte(`"verifies":`), []byte(`"obscured":`), 1)
-	message = bytes.Replace(message, []byte(`"packed":`), []byte(`"hidden":`), 1)
-	return bytes.Replace(message, []byte(`"snapshots":`), []byte(`"something":`), 1)
+	return c.Conn.Write(bytes.Replace(p, []byte(`"verifies":`), []byte(`"obscured":`), 1))
 }
 
 func (c *cluster) whilePaused(ctx context.Context, n *node) {

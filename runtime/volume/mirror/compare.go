@@ -44,11 +44,8 @@ func (s *stream) exchangeSums(region int, scrub bool) (ours, theirs *survey, err
 // requestSums asks the mirror for the checksums of a region, and starts to track the writes to it.
 // Writes that come later in the stream reach both copies, so they need no further care.
 func (s *stream) requestSums(region int, scrub bool) {
-	var flags uint64
-	if s.verifies {
-		flags |= sumSurvey
-	}
-	if s.verifies && scrub {
+	flags := uint64(sumSurvey)
+	if scrub {
 		flags |= sumScrub
 	}
 
@@ -73,11 +70,7 @@ func (s *stream) awaitSums() (*survey, error) {
 	s.nextOnMirror = f.nextRegion()
 
 	v := new(survey)
-	var target any = &v.Blocks
-	if s.verifies {
-		target = v
-	}
-	if _, err := binary.Decode(f.data, binary.BigEndian, target); err != nil {
+	if _, err := binary.Decode(f.data, binary.BigEndian, v); err != nil {
 		return nil, fmt.Errorf("%w: checksums: %w", errProtocol, err)
 	}
 	return v, nil

@@ -201,7 +201,7 @@ func (peer *peer) runStream(ctx context.Context, cancel context.CancelCauseFunc)
 	})
 
 	err = s.resync(hello, answer)
-	if err == nil && s.transfers {
+	if err == nil {
 		p.tasks.Go(s.shareSnapshots)
 	}
 	if err == nil {

@@ -14,7 +14,6 @@ import (
 
 // Errors of Cut.
 var (
-	ErrOldMirror = errors.New("a mirror process does not support snapshots")
 	ErrSlowWrite = errors.New("a write to the volume does not complete")
 )
 
@@ -94,23 +93,7 @@ func (p *primary) checkCut(id string) error {
 	if err := p.checkReadable(); err != nil {
 		return err
 	}
-	if err := p.checkMirrorVersions(); err != nil {
-		return err
-	}
 	return p.image.checkNewSnapshot(id)
-}
-
-// checkMirrorVersions returns an error if a connected mirror does not support snapshots.
-func (p *primary) checkMirrorVersions() error {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-
-	for _, peer := range p.peers {
-		if peer.stream != nil && !peer.stream.snapshots {
-			return fmt.Errorf("node %s: %w", peer.node, ErrOldMirror)
-		}
-	}
-	return nil
 }
 
 // cut takes a snapshot here, and on each mirror whose stream has made it equal. The caller holds

@@ -239,21 +239,6 @@ func TestSumsOfNewMirrorRememberZeroedBlock(t *testing.T) {
 	})
 }
 
-func TestSumsProtectOldMirrorProcess(t *testing.T) {
-	t.Parallel()
-	scenario(t, options{}, func(c *cluster) {
-		n := c.nodes[1]
-		p := c.newProbe()
-		c.harm("garbage", p, c.nodes[0])
-		c.locked(func() { n.oldProcess = true })
-
-		c.scrubWith(n, func() {}) // the region is dirty, so the resync compares it too
-		c.expectReported(p, c.nodes[0])
-		c.expectSound(p, n)
-		c.rewrite(p)
-	})
-}
-
 func TestSumsAreScrubbedOnSingleCopy(t *testing.T) {
 	t.Parallel()
 	scenario(t, options{}, func(c *cluster) {

@@ -88,7 +88,7 @@ func (s *stream) adoptAgreed(region int, ours, theirs *survey) error {
 	if primaryLacks {
 		p.image.sums.Adopt(region, &agreed)
 	}
-	if !mirrorLacks || !s.verifies {
+	if !mirrorLacks {
 		return nil
 	}
 
@@ -158,12 +158,7 @@ func (s *stream) announceBlock(off int64) error {
 // sendDamaged sends a damaged block of the primary in such a way that it replaces no good one. The
 // caller holds the image's writing lock and primary.mu.
 func (s *stream) sendDamaged(b sums.Block, content []byte) {
-	switch {
-	case s.verifies:
-		s.send(frame{op: opDamaged, a: uint64(b.Offset), b: uint64(b.Want), data: content})
-	case s.blank && !s.synced:
-		s.send(change{off: b.Offset, n: sums.BlockSize, data: content}.frame())
-	}
+	s.send(frame{op: opDamaged, a: uint64(b.Offset), b: uint64(b.Want), data: content})
 }
 
 // handleDamaged carries out an opDamaged. The mirror keeps a block that has the correct content. A
@@ -209,10 +204,6 @@ func (r *receiver) handleDamaged(f frame) (frame, error) {
 
 // regionsToCheck returns the regions that lack sums or have damage on either copy.
 func (s *stream) regionsToCheck() (bitmap, error) {
-	if !s.verifies {
-		return nil, nil
-	}
-
 	s.primary.changeState(func() { s.enqueue(frame{op: opSuspects}) })
 	f, err := s.awaitReply()
 	if err != nil {

@@ -29,7 +29,7 @@ type Hello struct {
 	Transfer bool `json:"transfer,omitempty"`
 	// Reverted identifies a revert of the last day, if the primary had one.
 	Reverted string `json:"reverted,omitempty"`
-	// Snapshots is true if the primary sends opMark when a resync is complete.
+	// Snapshots is always true. A mirror of 0.7.0 requires it.
 	Snapshots bool `json:"snapshots,omitempty"`
 	// Stale is true if the primary's record says that the mirror is not in sync.
 	Stale bool `json:"stale,omitempty"`
@@ -49,17 +49,14 @@ type welcome struct {
 	SinceScrub time.Duration `json:"sinceScrub,omitempty"`
 	Dirty      bitmap        `json:"dirty,omitempty"`
 	Allocated  bitmap        `json:"allocated,omitempty"`
-	// Saves is true if the mirror supports opSave.
-	Saves bool `json:"saves,omitempty"`
-	// Snapshots is true if the mirror supports opCut, opMark and opKeep.
-	Snapshots bool `json:"snapshots,omitempty"`
-	// Packed is true if the mirror supports opSettlePacked.
-	Packed bool `json:"packed,omitempty"`
 
-	// Transfers is true if the mirror supports opList and Hello.Transfer.
+	// These fields are always true. A primary of 0.7.0 requires them. Verifies identifies a mirror of 0.7.0 or
+	// later.
+	Saves     bool `json:"saves,omitempty"`
+	Snapshots bool `json:"snapshots,omitempty"`
+	Packed    bool `json:"packed,omitempty"`
 	Transfers bool `json:"transfers,omitempty"`
-	// Verifies is true if the mirror has stored sums, and supports the frames for them.
-	Verifies bool `json:"verifies,omitempty"`
+	Verifies  bool `json:"verifies,omitempty"`
 }
 
 // ReadHello reads the first message of a connection that another node has opened.

@@ -161,10 +161,6 @@ func (peer *peer) describeTransfers(status *mirrorstate.Status) {
 		return
 	}
 
-	problem := peer.transferProblem
-	if peer.stream != nil && !peer.stream.transfers {
-		problem = "the mirror process on " + peer.node + " is too old to exchange snapshots"
-	}
-	status.TransferProblem = cmp.Or(status.TransferProblem, problem)
+	status.TransferProblem = cmp.Or(status.TransferProblem, peer.transferProblem)
 	status.Transferring = status.Transferring || peer.transferDue
 }

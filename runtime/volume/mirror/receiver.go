@@ -26,8 +26,6 @@ type receiver struct {
 	copy  *Copy
 	image *image
 	size  int64 // of the primary's device; the image may be larger
-	// oldPrimary is true if the primary does not support snapshots. It then never has a mark.
-	oldPrimary bool
 
 	synced     bool // the resync on this connection is complete
 	hasWritten bool // a write has been applied on this connection
@@ -261,11 +259,6 @@ func (r *receiver) handleSettle(f frame) error {
 	r.image.space.full.Store(false) // the resync has found room for everything
 	r.copy.setPaused(nil)
 
-	if r.oldPrimary {
-		if err := r.storeMark(nil); err != nil {
-			return err
-		}
-	}
 	return r.markSynced(f.checkpoint(), stage == stageScrubbed)
 }
 

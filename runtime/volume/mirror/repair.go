@@ -127,7 +127,7 @@ func (img *image) finishRepair(before []sums.Block) error {
 // repairSources returns the streams from which the primary may repair its blocks. The caller holds mu.
 func (p *primary) repairSources() (streams []*stream) {
 	for _, peer := range p.peers {
-		if peer.inSync && peer.stream != nil && peer.stream.verifies {
+		if peer.inSync && peer.stream != nil {
 			streams = append(streams, peer.stream)
 		}
 	}

@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"iter"
 	"time"
+
+	"github.com/skein-dev/skein/internal/protocol/compat"
 )
 
 // A Limiter makes the resyncs, scrubs and transfers of a node take turns, in short steps.
@@ -40,11 +42,9 @@ func (s *stream) resync(hello Hello, answer welcome) error {
 		return fmt.Errorf("%w: the mirror's bitmaps are too short", errProtocol)
 	}
 
-	s.saves = answer.Saves
-	s.snapshots = answer.Snapshots
-	s.packed = answer.Packed
-	s.transfers = answer.Transfers
-	s.verifies = answer.Verifies
+	if !answer.Verifies {
+		return &compat.TooOldError{Program: compat.Helper, Name: "the mirror process on " + peer.node}
+	}
 	s.blank = answer.Blank
 
 	// Each write either is in the bitmap or goes to the stream, because none happens in between.
@@ -93,7 +93,7 @@ func (s *stream) attach(hello Hello) {
 
 	if s.ctx.Err() == nil {
 		s.peer.stream = s
-		s.peer.transferDue = s.transfers
+		s.peer.transferDue = true
 		s.peer.transferProblem = ""
 		s.peer.flushed = 0 // the mirror may have lost its disk since the last stream
 		s.sendMark()
@@ -139,16 +139,6 @@ func holesFirst(todo, allocated bitmap) iter.Seq[int] {
 	}
 }
 
-// settleFrame is like the function of that name, but packs the bitmap if the mirror supports that.
-func (s *stream) settleFrame(checkpoint, stage uint64, keep bitmap) frame {
-	f := settleFrame(checkpoint, stage, keep)
-	if s.packed {
-		f.op = opSettlePacked
-		f.data = keep.pack()
-	}
-	return f
-}
-
 // settle lets the mirror clear the regions that have been compared and are clean on the primary.
 // With stageSynced, it also completes the resync.
 func (s *stream) settle(stage uint64, todo bitmap) {
@@ -158,7 +148,7 @@ func (s *stream) settle(stage uint64, todo bitmap) {
 
 	p.changeState(func() {
 		keep := s.dirtyOnPrimary().union(todo)
-		s.send(s.settleFrame(p.image.checkpoint(), stage, keep))
+		s.send(settleFrame(p.image.checkpoint(), stage, keep))
 
 		if stage == stageSynced {
 			s.synced = true

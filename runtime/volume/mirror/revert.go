@@ -52,9 +52,6 @@ func (p *primary) startRevert(target, fallback string) (*undo.Reader, error) {
 	p.image.writing.Lock()
 	defer p.image.writing.Unlock()
 
-	if err := p.checkMirrorVersions(); err != nil {
-		return nil, err
-	}
 	source, err := p.image.data.Reader(target)
 	if err != nil {
 		return nil, err
@@ -191,12 +188,6 @@ func (s *stream) sendMark() {
 	snapshots := s.primary.image.meta.Load().Reverting
 	marked := len(snapshots) > 0
 
-	if !s.snapshots {
-		if marked {
-			s.close(ErrOldMirror) // it could take over with a mixture of two states
-		}
-		return
-	}
 	if !marked && !s.synced {
 		return
 	}

@@ -146,7 +146,7 @@ func (b *revertBatch) runAt(first int) (chg change, blocks int) {
 	return chg, blocks
 }
 
-// announceBatch sends an opSave. A mirror of release 0.5.0 saves the blocks as they change instead.
+// announceBatch sends an opSave.
 func (p *primary) announceBatch(offsets []int64) {
 	f := frame{op: opSave, data: make([]byte, 0, len(offsets)*offsetSize)}
 	for _, off := range offsets {
@@ -157,7 +157,7 @@ func (p *primary) announceBatch(offsets []int64) {
 	defer p.mu.Unlock()
 
 	for _, peer := range p.peers {
-		if peer.stream != nil && peer.stream.saves {
+		if peer.stream != nil {
 			peer.stream.enqueue(f)
 		}
 	}

@@ -175,9 +175,7 @@ func (sc *scrubber) scrubRegion(region int) error {
 	}
 	sc.ignoreTouched(&ours.Blocks, &theirs.Blocks)
 	sc.skipHolesAfter(region)
-	if sc.verifies {
-		p.image.noteScrubbed(region)
-	}
+	p.image.noteScrubbed(region)
 
 	// The primary reports its damage itself, and the mirror keeps its own version.
 	for _, b := range ours.damage(region) {
@@ -300,10 +298,6 @@ func (sc *scrubber) reportOffsets(offsets []int64) {
 // requestKeep asks the mirror to keep the data that a repair overwrites. It returns the mirror's
 // reason for refusing the repair, or "".
 func (s *stream) requestKeep() (refusal string, err error) {
-	if !s.snapshots {
-		return "", nil
-	}
-
 	s.primary.changeState(func() { s.enqueue(frame{op: opKeep}) })
 	f, err := s.awaitReply()
 	if err != nil {

@@ -228,20 +228,3 @@ func TestScrubTakesNoSnapshotForWrites(t *testing.T) {
 		c.expectSnapshots(n)
 	})
 }
-
-func TestScrubRepairsOldMirrorProcess(t *testing.T) {
-	t.Parallel()
-	scenario(t, options{keepOverwritten: true}, func(c *cluster) {
-		n := c.nodes[1]
-		c.locked(func() { n.oldProcess = true })
-		c.scheduleScrub(n)
-		n.disk.Corrupt(mirror.ImageFile, fill(garbage, 2*mib), 0)
-
-		c.awaitScrub(n, 2*time.Minute)
-		c.expectOnDisk(n, 0)
-		c.expectSnapshots(n)
-		if link := c.linkTo(n); link.Repaired != 2*mib || len(link.Differences.Offsets) != 32 {
-			c.t.Errorf("the primary reports %+v, want 2 MiB and the first 32 offsets", link)
-		}
-	})
-}

@@ -113,7 +113,7 @@ func (sec *secondary) receive(conn net.Conn, hello Hello) error {
 		return err
 	}
 
-	r := receiver{copy: sec.copy, image: sec.image, size: hello.Size, oldPrimary: !hello.Snapshots}
+	r := receiver{copy: sec.copy, image: sec.image, size: hello.Size}
 	err := r.run(ctx, conn, hello.Stale)
 	if errors.Is(err, undo.ErrNoRoom) {
 		sec.copy.setPaused(fmt.Errorf("the resync is paused: %w", err))

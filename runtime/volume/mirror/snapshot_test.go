@@ -218,58 +218,24 @@ func TestMarkedCopyWithoutSnapshotsNeverLeads(t *testing.T) {
 	})
 }
 
-func TestSnapshotsWaitForOldMirrorProcess(t *testing.T) {
+func TestOldMirrorProcessIsRefused(t *testing.T) {
 	t.Parallel()
 	scenario(t, options{}, func(c *cluster) {
+		n := c.nodes[1]
 		restart := func(old bool) {
-			c.locked(func() { c.nodes[1].oldProcess = old })
-			c.crash(c.nodes[1])
-			c.boot(c.nodes[1])
-			c.sleep(5 * time.Second)
-			c.awaitHealthy()
+			c.locked(func() { n.oldProcess = old })
+			c.crash(n)
+			c.boot(n)
+			c.sleep(time.Minute)
 		}
 
 		restart(true)
-		if err := mirror.Cut("a", c.device()); !errors.Is(err, mirror.ErrOldMirror) {
-			c.t.Errorf("a cut returned %v", err)
-		}
-		if err := c.device().Revert("a", "a"); !errors.Is(err, mirror.ErrOldMirror) {
-			c.t.Errorf("a revert returned %v", err)
+		if link := c.linkTo(n); !strings.Contains(link.Problem, "before 0.7.0") {
+			c.t.Errorf("the primary reports %+v, want a refusal", link)
 		}
 
 		restart(false)
-		c.takeSnapshot("b")
-		c.expectSnapshots(c.nodes[1], "b")
-	})
-}
-
-func TestResyncFromOldPrimaryClearsMark(t *testing.T) {
-	t.Parallel()
-	scenario(t, options{copies: 3}, func(c *cluster) {
-		marked := c.nodes[1]
-		old := c.nodes[2]
-		c.takeSnapshot("a")
-		c.populate(1, 4, mib)
-		c.takeSnapshot("b")
-
-		// The old process misses the start of the revert, and then takes over.
-		c.setLeader(false)
-		c.crash(old)
-		c.sleep(100 * time.Millisecond)
-		c.startRevert("a", "b", marked)
-		c.powerOff(c.nodes[0])
-		c.locked(func() { old.oldProcess = true })
-		c.setLeader(true)
-		c.promote(old)
-		c.boot(old)
-		c.awaitPod(old)
-		c.heal()
 		c.awaitHealthy()
-
-		c.expect(1, 0, mib)
-		if mark := c.snapshotsOn(marked).Reverting; len(mark) > 0 {
-			c.t.Errorf("a mirror in sync still has the mark %v", mark)
-		}
 	})
 }
 

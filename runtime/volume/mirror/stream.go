@@ -26,13 +26,7 @@ type stream struct {
 	peer    *peer
 	conn    net.Conn
 	size    int64 // of the device, as in the Hello
-	// snapshots is true if the mirror supports opCut, opMark and opKeep. It is set before attach.
-	snapshots bool
-	saves     bool // like snapshots, for opSave
-	packed    bool // like snapshots, for opSettlePacked
-	transfers bool // like snapshots, for opList and transfers
-	verifies  bool // like snapshots, for stored sums
-	blank     bool // the mirror was Blank when it connected
+	blank   bool  // the mirror was Blank when it connected
 	// nextOnMirror is the nextRegion of the latest opSums. Only comparisons use it.
 	nextOnMirror uint64
 

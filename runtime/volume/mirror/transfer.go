@@ -109,7 +109,7 @@ func (p *primary) offerSnapshots() {
 	defer p.mu.Unlock()
 
 	for _, peer := range p.peers {
-		if peer.stream != nil && peer.stream.transfers {
+		if peer.stream != nil {
 			peer.transferDue = true
 			peer.stream.primaryGained.Notify()
 		}

@@ -278,32 +278,6 @@ func TestDamageOfOnlyCopyIsReportedAndNotSent(t *testing.T) {
 	})
 }
 
-func TestTransferWaitsForNewerMirrorProcess(t *testing.T) {
-	t.Parallel()
-	scenario(t, options{}, func(c *cluster) {
-		old := c.nodes[1]
-		c.powerOff(old)
-		c.writeAndCut(1, "a")
-		c.locked(func() { old.noTransfers = true })
-		c.boot(old)
-		c.awaitHealthy()
-
-		c.writeAndCut(2, "b")
-		c.sleep(time.Minute)
-		c.expectSnapshots(old, "b")
-		status := c.status(c.primary())
-		if status.Transferring || !strings.Contains(status.TransferProblem, "on n2 is too old") {
-			c.t.Errorf("the primary reports %+v", status)
-		}
-
-		c.crash(old)
-		c.locked(func() { old.noTransfers = false })
-		c.boot(old)
-		c.awaitSharedSnapshots()
-		c.expectInSnapshot(old, "a", 1, 0, snapshotBytes)
-	})
-}
-
 // FuzzSteps checks that no transfer changes the snapshots that a mirror has.
 func FuzzSteps(f *testing.F) {
 	for _, seed := range mirror.Steps() {

@@ -1,23 +1,12 @@
 package mirror_test
 
 import (
-	"bytes"
-	"net"
 	"slices"
 	"time"
 
 	"github.com/skein-dev/skein/internal/storage/mirrorstate"
 	"github.com/skein-dev/skein/runtime/volume/mirror/undo"
 )
-
-// A noTransfersConn hides a mirror's support for transfers from the primary.
-type noTransfersConn struct{ net.Conn }
-
-func (c noTransfersConn) Write(p []byte) (int, error) { return c.Conn.Write(hideTransfers(p)) }
-
-func hideTransfers(message []byte) []byte {
-	return bytes.Replace(message, []byte(`"transfers":`), []byte(`"concealed":`), 1)
-}
 
 // lacksSnapshot reports whether a node lacks a snapshot of another that it has not declined.
 func (c *cluster) lacksSnapshot(n, other *node) bool {

@@ -33,7 +33,7 @@ const (
 	opMark // data: the new Meta.Reverting
 	opKeep // a scrub is about to overwrite blocks of one region
 
-	opSettlePacked // like opSettle, with a packed bitmap; only if the welcome has Packed
+	opSettlePacked // like opSettle, with a packed bitmap
 
 	// These are sent only to a mirror whose welcome has Transfers.
 	opList // requests the mirror's inventory
@@ -44,7 +44,7 @@ const (
 // offset of each block.
 const opSave op = 32
 
-// These are sent only to a mirror whose welcome has Verifies. Their blocks are those of package sums.
+// The blocks of these frames are those of package sums.
 const (
 	opFetch    op = iota + 33 // data: the offset of each block
 	opRepair                  // data: the offset and the content of each block
@@ -53,7 +53,7 @@ const (
 	opSuspects                // requests the regions that lack sums or have damage
 )
 
-// The flags of opSum, which are set only if the welcome has Verifies.
+// The flags of opSum.
 const (
 	sumSurvey = 1 << iota // requests a whole survey
 	sumScrub              // the data must come from the disk
@@ -118,7 +118,7 @@ func flushedFrame(sequence uint64) frame { return frame{op: opFlushed, a: sequen
 func sumFrame(region int, flags uint64) frame { return frame{op: opSum, a: uint64(region), b: flags} }
 
 func settleFrame(checkpoint, stage uint64, keep bitmap) frame {
-	return frame{op: opSettle, a: checkpoint, b: stage, data: keep}
+	return frame{op: opSettlePacked, a: checkpoint, b: stage, data: keep.pack()}
 }
 
 func stepFrame(kind step, argument []byte) frame {

@@ -77,7 +77,7 @@ type Desired struct {
 	// Reading keeps a process without volumes running while the agent is connected, for a Read.
 	Reading bool `json:"reading,omitempty"`
 	// Updates allows the process to send a StatusUpdate instead of the status of all copies, on this
-	// connection. The process of release 0.6.0 ignores it.
+	// connection.
 	Updates bool `json:"updates,omitempty"`
 }
 
@@ -168,16 +168,14 @@ type Event struct {
 	Proposal *Proposal                     `json:"proposal,omitempty"`
 	Copies   map[string]mirrorstate.Status `json:"copies,omitzero"` // by volume ID
 	Update   *StatusUpdate                 `json:"update,omitempty"`
-	// Verified answers the start of a Read whose blocks are compared with their checksums. The process of
-	// release 0.6.0 has none.
+	// Verified answers the start of a Read. An agent of 0.7.0 requires it.
 	Verified bool `json:"verified,omitempty"`
 	// Damaged has the offsets of the blocks that a Read or a Clone has returned although they do not match
 	// their checksums. It answers a Clone, and each request of a Read except the start.
 	Damaged []int64 `json:"damaged,omitempty"`
-	// Version accompanies Copies. The process of release 0.4.0 sends none.
+	// Version accompanies Copies.
 	Version string `json:"version,omitempty"`
-	// CanPause accompanies Copies if the process supports JointCut and Clone. That of release 0.5.0
-	// does not.
+	// CanPause accompanies Copies. An agent of 0.7.0 requires it.
 	CanPause bool `json:"canPause,omitempty"`
 }
 

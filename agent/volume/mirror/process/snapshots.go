@@ -71,8 +71,7 @@ func (s *server) handleSlow(req Request) Event {
 func isFinal(err error) bool {
 	return errors.Is(err, undo.ErrNotFound) ||
 		errors.Is(err, undo.ErrDamaged) ||
-		errors.Is(err, undo.ErrNoRoom) ||
-		errors.Is(err, mirror.ErrOldMirror)
+		errors.Is(err, undo.ErrNoRoom)
 }
 
 func (s *server) cut(req Cut) error {
