@@ -27,6 +27,7 @@ import (
 	"github.com/skein-dev/skein/agent/cluster/bootstrap"
 	"github.com/skein-dev/skein/agent/cluster/gossip"
 	"github.com/skein-dev/skein/agent/cluster/hostnet"
+	"github.com/skein-dev/skein/agent/cluster/migrate"
 	"github.com/skein-dev/skein/agent/leader"
 	"github.com/skein-dev/skein/agent/network/dataplane"
 	"github.com/skein-dev/skein/agent/network/hostfirewall"
@@ -182,6 +183,9 @@ func New(ctx context.Context, cfg Config) (a *Agent, err error) {
 	if err := a.identify(ctx); err != nil {
 		return a, err
 	}
+	if err := bootstrap.MigrateFiles(migrate.Dirs{Data: cfg.DataDir, Snapshots: cfg.SnapshotDir}); err != nil {
+		return a, err
+	}
 	if _, err := bootstrap.ResolveGeneration(a.cfg.DataDir, a.id); err != nil {
 		return a, err
 	}
@@ -213,7 +217,7 @@ func (a *Agent) assemble() error {
 	hostInfo.Conditions = a.dataplane.NodeConditions
 	hostInfo.AddVolumeSupport = (&supportReporter{agent: a}).addTo
 	a.format = &bootstrap.Format{
-		Name: a.cfg.Name, DataDir: a.cfg.DataDir, Newest: a.cfg.Format, Raft: a.raft, Replica: a.replica, Write: a.disk.Do, SupportedBy: a.nodeFormat, Logger: a.log,
+		Name: a.cfg.Name, DataDir: a.cfg.DataDir, Newest: a.cfg.Format, Raft: a.raft, Replica: a.replica, Write: a.disk.Do, SupportedBy: a.nodeFormat, Answers: prober{a}.Answers, Logger: a.log,
 	}
 	a.history = a.newHistory()
 	voter := a.cluster.VoterKeys()
@@ -294,6 +298,7 @@ func (a *Agent) assemble() error {
 	a.api.PathMoves.DataDir = a.cfg.DataDir
 	a.api.PathMoves.Vanished = a.node.VanishedHostPath
 	a.volumeManager = a.newVolumeManager()
+	a.raft.Prepare(a.format.Migrate)
 	a.raft.Lead(a.seed)
 	a.raft.Lead(a.format.Raise)
 	a.raft.Lead(a.leader.Run)
@@ -321,8 +326,8 @@ func (a *Agent) Run(ctx context.Context) error {
 		together(a.ports.Mux.Run, a.disk.Run, a.volumesDisk.Run, a.runFirewall),
 		together(a.raft.Run, a.serveNodes),
 		together(a.replica.Run, a.stateCopier.Run, a.gossip.Run, identity.NewRenewer(a.id, a.renew, a.log).Run),
-		together(a.cluster.Run, a.watchKeys, a.renewServingCertificate, a.joinGossip, a.watchGeneration, a.maintainLog, a.writeSnapshots),
-		together(a.node.Run, a.dockerGuard.Run, a.discovery.Run, a.history.Run, a.volumeManager.Run, a.names.Run, a.runMirrors, a.dataplane.Run, a.selfTest.run, a.readiness.Run, a.driver.Run, a.images.Run, a.followPodConfig, a.router.Run, a.routing.Run, a.routerPorts.Run),
+		together(a.cluster.Run, a.watchKeys, a.format.WatchPeers, a.renewServingCertificate, a.joinGossip, a.watchGeneration, a.maintainLog, a.writeSnapshots),
+		after(a.format.AwaitPeers, together(a.node.Run, a.dockerGuard.Run, a.discovery.Run, a.history.Run, a.volumeManager.Run, a.names.Run, a.runMirrors, a.dataplane.Run, a.selfTest.run, a.readiness.Run, a.driver.Run, a.images.Run, a.followPodConfig, a.router.Run, a.routing.Run, a.routerPorts.Run)),
 		together(a.serveClients, a.notifier.Run, a.maintenance.Run, a.api.ReleaseFiles.Run, a.api.PathMoves.RemoveLeftovers, a.api.TokenUse.Run, a.usageHistory().Run, a.watchdog),
 		a.dataplane.HoldAPIOnStop,
 	)
@@ -374,6 +379,16 @@ func together(components ...func(context.Context) error) func(context.Context) e
 			group.Go(func() error { return run(ctx) })
 		}
 		return group.Wait()
+	}
+}
+
+// after returns a layer that starts once await has succeeded.
+func after(await, layer func(context.Context) error) func(context.Context) error {
+	return func(ctx context.Context) error {
+		if err := await(ctx); err != nil {
+			return err
+		}
+		return layer(ctx)
 	}
 }
 

@@ -27,6 +27,7 @@ import (
 	"github.com/skein-dev/skein/agent/object/listing"
 	"github.com/skein-dev/skein/agent/object/networking"
 	"github.com/skein-dev/skein/agent/object/release"
+	mirrorprocess "github.com/skein-dev/skein/agent/volume/mirror/process"
 	"github.com/skein-dev/skein/consensus"
 	"github.com/skein-dev/skein/consensus/state"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
@@ -39,7 +40,10 @@ func Check(cfg Config) error {
 	if err := cfg.check(); err != nil {
 		return err
 	}
-	return cfg.enrollment().Check()
+	if err := cfg.enrollment().Check(); err != nil {
+		return err
+	}
+	return bootstrap.CheckProcesses(cfg.ShimDir, mirrorprocess.Find(mirrorConfig(cfg).RunDir))
 }
 
 // Joined reports whether this node already belongs to a cluster, in which case the agent can resume

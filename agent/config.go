@@ -15,6 +15,7 @@ import (
 	"github.com/skein-dev/skein/agent/node/imagegc"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/networking"
+	"github.com/skein-dev/skein/internal/protocol/compat"
 	"github.com/skein-dev/skein/runtime/overlay"
 )
 
@@ -23,7 +24,7 @@ const DefaultPort = 7373
 
 // DefaultFormat is the newest stored format of objects, log entries and files that this build
 // supports. The build also reads all earlier formats.
-const DefaultFormat = object.FormatNewest
+const DefaultFormat = compat.Format
 
 // Default and maximum number of Pods per node.
 const (

@@ -126,7 +126,7 @@ func (a *Agent) mirrorMetrics() (out []metrics.Mirror) {
 func (a *Agent) newNotifier() *notify.Notifier {
 	return notify.New(notify.Config{
 		Name: a.cfg.Name, Consensus: a.raft, Problems: a.problems, Voters: a.votersByReach, Send: a.api.Notifications.Send,
-		QuorumFile: filepath.Join(a.cfg.DataDir, "quorum-incident.json"), Format: a.format.Writable, Now: a.cfg.Host.Now, Logger: a.log,
+		QuorumFile: filepath.Join(a.cfg.DataDir, "quorum-incident.json"), Now: a.cfg.Host.Now, Logger: a.log,
 	})
 }
 

@@ -162,7 +162,6 @@ func (v volumeUsageClient) VolumeUsage(ctx context.Context, node string, sizes m
 func (a *Agent) volumeBackups() backend.Backups {
 	cfg := backup.Config{
 		Dir: filepath.Join(a.cfg.DataDir, "backups"), Transport: a.cfg.Host.Buckets, Now: a.cfg.Host.Now, Logger: a.log,
-		Compatible: func() bool { return a.format.Writable() < storage.FormatVolumeState },
 	}
 	pods := func() freeze.Pods { return a.node }
 	store, onDisk := a.volumes.(*volume.Store)

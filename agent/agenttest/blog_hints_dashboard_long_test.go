@@ -111,7 +111,7 @@ func TestHintsOfTheDashboardForAnApplication(t *testing.T) {
 }
 
 func TestHintsOfTheDashboardForANode(t *testing.T) {
-	inBlogOn(t, threeNodes, 0, func(b *blog) {
+	inBlogOn(t, threeNodes, func(b *blog) {
 		b.await("the mirrors are in sync", b.mirrorsInSync)
 		node := b.manage("get", "pods", "-l", "app=db", "-o", "jsonpath={.items[0].spec.nodeName}")
 

@@ -115,7 +115,7 @@ func TestHintDeletesAPreview(t *testing.T) {
 }
 
 func TestHintDeletesAPodBeforeADrain(t *testing.T) {
-	inBlogOn(t, threeNodes, 0, func(b *blog) {
+	inBlogOn(t, threeNodes, func(b *blog) {
 		b.manage("apply", "-f", b.writeFile("lone.yaml", blogLonePod))
 		b.await("the mirrors are in sync", b.mirrorsInSync)
 		before := b.containers(shopServices...)
@@ -128,7 +128,7 @@ func TestHintDeletesAPodBeforeADrain(t *testing.T) {
 }
 
 func TestHintRemovesADeletedPodFromALostNode(t *testing.T) {
-	inBlogOn(t, threeNodes, 0, func(b *blog) {
+	inBlogOn(t, threeNodes, func(b *blog) {
 		b.manage("apply", "-f", b.writeFile("probe.yaml", blogDaemon))
 		b.await("the mirrors are in sync", b.mirrorsInSync)
 		pod := "pod/" + b.manage("get", "pods", "-l", "app=probe", "-o", "jsonpath={.items[0].metadata.name}")
@@ -143,7 +143,7 @@ func TestHintRemovesADeletedPodFromALostNode(t *testing.T) {
 }
 
 func TestHintsRecreateThePodsOfAStatefulSet(t *testing.T) {
-	inBlogOn(t, threeNodes, 0, func(b *blog) {
+	inBlogOn(t, threeNodes, func(b *blog) {
 		b.await("the mirrors are in sync", b.mirrorsInSync)
 		before := b.containers(shopServices...)
 		b.manage("node", "cordon", b.machines[0].Name, b.machines[1].Name)

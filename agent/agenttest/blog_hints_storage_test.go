@@ -135,7 +135,7 @@ func (b *blog) loseCurrentCopy() *Machine {
 
 func TestHintsLeadFromNodeRemovalToAForcedFailover(t *testing.T) {
 	skipUnlessLong(t)
-	inBlogOn(t, threeNodes, 0, func(b *blog) {
+	inBlogOn(t, threeNodes, func(b *blog) {
 		lost := b.loseCurrentCopy()
 		refusal := b.refused(exitUnsafe, "node", "rm", lost.Name)
 		preview := b.expectExit(b.launchLine(b.suggested(refusal, "discard the data permanently")), exitFailed, "are lost")
@@ -153,7 +153,7 @@ func TestHintsReplaceAPodOnALostNode(t *testing.T) {
 
 	for name, intro := range map[string]string{"delete": "if the host is off, run", "taint": "node, or", "remove": "if it will stay off"} {
 		t.Run(name, func(t *testing.T) {
-			inBlogOn(t, threeNodes, 0, func(b *blog) {
+			inBlogOn(t, threeNodes, func(b *blog) {
 				b.manage("apply", "-f", b.writeFile("queue.yaml", manifest))
 				b.await("the mirrors are in sync", b.mirrorsInSync)
 				b.cutPower(b.machine(b.manage("get", "pod/queue-0", "-o", "jsonpath={.spec.nodeName}")))

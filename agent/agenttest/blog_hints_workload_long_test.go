@@ -51,7 +51,7 @@ func TestHintsToUndoARolloutKeepTheirMeaning(t *testing.T) {
 }
 
 func TestHintUndoesTheUpdateOfADaemonSet(t *testing.T) {
-	inBlogOn(t, threeNodes, 0, func(b *blog) {
+	inBlogOn(t, threeNodes, func(b *blog) {
 		b.manage("apply", "-f", b.writeFile("probe.yaml", blogDaemon))
 		b.await("the mirrors are in sync", b.mirrorsInSync)
 		b.manage("set", "env", "ds/probe", "COLOR=red", "--no-wait")

@@ -32,7 +32,7 @@ const (
 // Afterwards, the blog must still run with its data.
 func inNotes(t *testing.T, kind string, script func(notes)) {
 	t.Helper()
-	inBlogOn(t, threeNodes, 0, func(b *blog) {
+	inBlogOn(t, threeNodes, func(b *blog) {
 		n := notes{blog: b, spare: b.machines[0], home: b.machines[1], second: b.machines[2]}
 		b.depose(n.home)
 		b.await("the mirrors are in sync", b.mirrorsInSync)

@@ -112,29 +112,6 @@ func TestRefusedOverlayStopsNothing(t *testing.T) {
 	})
 }
 
-// The node has the stored format of 0.6.0.
-func TestOlderNodeRehearsesNothing(t *testing.T) {
-	inBlogWithFormat(t, releaseobject.RehearsalFormat-1, func(b *blog) {
-		b.override = hostExports
-		b.expectNoTrial("host path /srv/exports")
-		b.override = "x-skein: {trial: {isolate: false}}"
-		b.expectNoTrial("upgrade")
-
-		b.override = shortTrial + directoryCache
-		b.breakAlso(func(i *instance) bool {
-			i.call() // a newer cluster would repeat the run
-			return false
-		})
-		migrations := b.starts(shopMigrate)
-		b.expectExit(b.launchApply(b.ci, "3", "--trial"), 0, "the trial passed")
-		if got := b.starts(shopMigrate) - migrations; got != 1 {
-			t.Errorf("the migration ran %d times, want once", got)
-		}
-
-		b.expectNoTrial("volume mirror cache")
-	})
-}
-
 // storeOlderPolicy replaces the policy with the one that the apply of 0.6.0 writes for followingKey.
 func (b *blog) storeOlderPolicy() {
 	key := state.Key{Kind: object.KindConfigMap, Namespace: blogName, Name: autoupdate.ObjectName}

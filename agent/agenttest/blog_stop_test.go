@@ -4,8 +4,6 @@ import (
 	"strings"
 	"testing"
 	"time"
-
-	releaseobject "github.com/skein-dev/skein/agent/object/release"
 )
 
 const lossDenied = "no acknowledged write was lost"
@@ -69,14 +67,5 @@ func TestCommandsNameTheContainerThatTheyKill(t *testing.T) {
 		b.deploy("1")
 		b.slowDownDatabase(75 * time.Second)
 		b.expectText(b.run(b.owner, "down", "-p", blogName), warning)
-	})
-}
-
-// A node of 0.6.0 does not report the containers that it kills.
-func TestTrialDeniesNoLossWithAnOlderNode(t *testing.T) {
-	inBlogWithFormat(t, releaseobject.KillFormat-1, func(b *blog) {
-		if output := b.tryBadVersion("with its data"); strings.Contains(output, lossDenied) {
-			t.Error("the result denies a loss")
-		}
 	})
 }

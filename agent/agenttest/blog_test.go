@@ -41,17 +41,11 @@ type blog struct {
 // inBlog deploys version 1 to a new cluster, stores a post in its database, and calls script.
 func inBlog(t *testing.T, script func(*blog)) {
 	t.Helper()
-	inBlogWithFormat(t, 0, script)
+	inBlogOn(t, 1, script)
 }
 
-// inBlogWithFormat is like inBlog, with a value for Machine.format.
-func inBlogWithFormat(t *testing.T, format uint32, script func(*blog)) {
-	t.Helper()
-	inBlogOn(t, 1, format, script)
-}
-
-// inBlogOn is like inBlogWithFormat, with the seed that selects the size of the cluster.
-func inBlogOn(t *testing.T, seed uint64, format uint32, script func(*blog)) {
+// inBlogOn is like inBlog, with the seed that selects the size of the cluster.
+func inBlogOn(t *testing.T, seed uint64, script func(*blog)) {
 	t.Helper()
 	t.Parallel()
 	skipIfShort(t)
@@ -63,7 +57,6 @@ func inBlogOn(t *testing.T, seed uint64, format uint32, script func(*blog)) {
 
 		for _, m := range b.machines {
 			b.connectOutward(m)
-			m.format = format
 		}
 		b.form(len(b.machines))
 		if len(b.machines) > 1 {

@@ -5,8 +5,6 @@ import (
 	"strings"
 	"testing"
 	"time"
-
-	releaseobject "github.com/skein-dev/skein/agent/object/release"
 )
 
 // tryHalfway tries version 2 as CI, and returns once its migration has damaged the post.
@@ -146,9 +144,4 @@ func TestTrialRefusesProjectThatCannotBeClosedOrUndone(t *testing.T) {
 		b.manage("rollout", "pause", "deploy/web")
 		b.expectNoTrial("a trial needs a healthy project")
 	})
-}
-
-// The node has the stored format of 0.5.0.
-func TestTrialRefusesClusterWithOlderNode(t *testing.T) {
-	inBlogWithFormat(t, releaseobject.RunFormat-1, func(b *blog) { b.expectNoTrial("upgrade") })
 }

@@ -8,23 +8,19 @@ import (
 	"testing/synctest"
 	"time"
 
-	appsv1 "k8s.io/api/apps/v1"
-	autoscalingv2 "k8s.io/api/autoscaling/v2"
-
 	"github.com/skein-dev/skein/agent"
 	"github.com/skein-dev/skein/agent/object"
+	"github.com/skein-dev/skein/internal/project/composenet"
+	"github.com/skein-dev/skein/internal/protocol/compat"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
-// autoscaler is a manifest of a kind that the first release does not support.
-const autoscaler = `
-apiVersion: autoscaling/v2
-kind: HorizontalPodAutoscaler
-metadata: {name: web}
-spec:
-  scaleTargetRef: {apiVersion: apps/v1, kind: Deployment, name: web}
-  minReplicas: 3
-  maxReplicas: 5
+// dockerNetwork is a manifest of a kind that the previous release does not support.
+var dockerNetwork = `
+apiVersion: skein.dev/v1
+kind: DockerNetwork
+metadata: {name: ` + (&composenet.Docker{Name: "proxy", Node: "n1"}).ObjectName() + `}
+spec: {name: proxy, node: n1}
 `
 
 // applyOnce applies a manifest through m and returns the error as a string.
@@ -54,19 +50,16 @@ func (c *Cluster) formatBlocker(m *Machine) string {
 	return ""
 }
 
-// A cluster that runs the first release is upgraded node by node. A new kind is rejected until the
+// A cluster that runs the previous release is upgraded node by node. A new kind is rejected until the
 // last node is upgraded.
 func TestNewKindRequiresAllNodesUpgraded(t *testing.T) {
 	t.Parallel()
-	if agent.DefaultFormat == object.FormatReleased {
-		t.Fatal("this build has the same stored format as the release")
-	}
 	skipIfShort(t)
 	synctest.Test(t, func(t *testing.T) {
 		c := emptyCluster(t, 1)
 		root := t.TempDir()
 		for i := range 3 {
-			c.add(uint64(1+i), root).format = object.FormatReleased
+			c.add(uint64(1+i), root).format = compat.PreviousFormat
 		}
 		c.form(3)
 		c.write("web")
@@ -88,27 +81,20 @@ func TestNewKindRequiresAllNodesUpgraded(t *testing.T) {
 				if m.proc == nil {
 					continue
 				}
-				if got := c.applyOnce(m, autoscaler); !strings.Contains(got, "HorizontalPodAutoscaler") {
+				if got := c.applyOnce(m, dockerNetwork); !strings.Contains(got, "DockerNetwork") {
 					c.fail("%s returned %q, want the kind to be rejected", m.Name, got)
 				}
 			}
-			if all := decoded[autoscalingv2.HorizontalPodAutoscaler](c.stores.latest(), object.KindHorizontalPodAutoscaler); len(all) > 0 {
+			if all := c.stores.latest().List(object.KindDockerNetwork, "", ""); len(all) > 0 {
 				c.fail("the new kind was stored while %s", reason)
 			}
 		}
-		checkBlocked(fmt.Sprintf("n3 supports format %d", object.FormatReleased))
+		checkBlocked(fmt.Sprintf("n3 supports format %d", compat.PreviousFormat))
 		c.PowerOff(c.machines[2])
 		checkBlocked("n3 is unreachable")
 		c.machines[2].format = agent.DefaultFormat
 		c.Start(c.machines[2])
-		c.eventually(time.Minute, "the autoscaler is accepted after the last upgrade", func() string { return c.applyOnce(c.machines[2], autoscaler) })
-		c.eventually(time.Minute, "the Deployment is scaled", func() string {
-			web := decoded[appsv1.Deployment](c.stores.latest(), object.KindDeployment)[0]
-			if n := web.Status.ReadyReplicas; n != 3 {
-				return fmt.Sprintf("%d Pods are ready", n)
-			}
-			return c.settled()
-		})
+		c.eventually(time.Minute, "the new kind is accepted after the last upgrade", func() string { return c.applyOnce(c.machines[2], dockerNetwork) })
 		for _, m := range c.machines {
 			if got := c.formatBlocker(m); got != "" {
 				c.fail("the status of %s still reports: %s", m.Name, got)

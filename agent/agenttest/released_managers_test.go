@@ -7,9 +7,9 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/util/managedfields"
 
+	"github.com/skein-dev/skein/agent/cluster/migrate"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/objecttest"
-	"github.com/skein-dev/skein/agent/object/ownership"
 	"github.com/skein-dev/skein/consensus/state"
 )
 
@@ -25,7 +25,7 @@ func TestReleasedManagersConvert(t *testing.T) {
 				continue
 			}
 			converted++
-			if err := ownership.Record(next, old, nil, ownership.Writer{}); err != nil {
+			if err := migrate.Objects([]object.Object{next}); err != nil {
 				t.Fatal(err)
 			}
 			if err := managedfields.ValidateManagedFields(next.GetManagedFields()); err != nil {

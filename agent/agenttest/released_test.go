@@ -254,6 +254,20 @@ func (r release) testDecode(t *testing.T, want int) {
 // power.
 func (r release) inCluster(t *testing.T, test func(*Cluster)) {
 	t.Helper()
+	r.withMachines(t, func(c *Cluster, _ *state.Store) {
+		for _, m := range c.machines {
+			m.start(false, nil, "")
+		}
+		c.admin = c.adminToken(c.machines[0])
+		if len(c.failed()) == 0 {
+			test(c)
+		}
+	})
+}
+
+// withMachines is like inCluster, but starts no agent. test also gets the release's objects.
+func (r release) withMachines(t *testing.T, test func(*Cluster, *state.Store)) {
+	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
 		root := t.TempDir()
 		r.unpack(t, root)
@@ -270,13 +284,7 @@ func (r release) inCluster(t *testing.T, test func(*Cluster)) {
 			m.driver = containertest.New(demoProgram)
 			m.driver.SetClock(m.now)
 		}
-		for _, m := range c.machines {
-			m.start(false, nil, "")
-		}
-		c.admin = c.adminToken(c.machines[0])
-		if len(c.failed()) == 0 {
-			test(c)
-		}
+		test(c, stored.Store)
 		c.Stop()
 		for _, p := range c.failed() {
 			t.Error(p)

@@ -3,8 +3,6 @@ package api
 import (
 	"context"
 	"crypto/sha256"
-	"errors"
-	"io"
 	"net/http"
 	"net/url"
 	"strconv"
@@ -76,21 +74,15 @@ func (s *Server) registerPage(mux *http.ServeMux, p Page) {
 // pathCaller is the endpoint at which other agents look up the permissions of a token.
 const pathCaller = "/caller"
 
-// serveCallerRole responds with the cluster-wide role of the token that another agent has passed
-// on. If the query has a path, it also sets headerAllowed. Agents before 0.3.0 know only the role.
+// serveCallerRole reports in headerAllowed whether the token that another agent has passed on may get the
+// path in the query.
 func (s *Server) serveCallerRole(w http.ResponseWriter, r *http.Request) {
 	c := backend.CallerFrom(r.Context())
 	if c.Unverified {
 		s.unavailable(w, r, "cannot verify the token without a leader")
 		return
 	}
-	if path := r.URL.Query().Get("path"); path != "" {
-		w.Header().Set(headerAllowed, strconv.FormatBool(s.mayGet(r.Context(), path)))
-	}
-	if c.Namespace != "" {
-		c.Role = backend.RoleNone
-	}
-	_, _ = io.WriteString(w, c.Role.String()) // the peer may have disconnected
+	w.Header().Set(headerAllowed, strconv.FormatBool(s.mayGet(r.Context(), r.URL.Query().Get("path"))))
 }
 
 const headerAllowed = "Skein-Allowed"
@@ -198,15 +190,11 @@ func (s *Server) askVoter(ctx context.Context, header, path string) (bool, error
 		return false, errNoVoter
 	}
 	defer func() { _ = resp.Body.Close() }() // nothing left to read
-	role, err := io.ReadAll(io.LimitReader(resp.Body, 16))
 	switch {
 	case resp.StatusCode == http.StatusUnauthorized:
 		return false, backend.Errorf(connect.CodeUnauthenticated, backend.ExitDenied, backend.HintToken, "unknown, expired or revoked token")
-	case resp.StatusCode != http.StatusOK, err != nil:
-		return false, errors.Join(errNoVoter, err)
+	case resp.StatusCode != http.StatusOK:
+		return false, errNoVoter
 	}
-	if allowed := resp.Header.Get(headerAllowed); allowed != "" {
-		return allowed == "true", nil
-	}
-	return s.Store.Authorizer().Allowed(backend.ParseRole(string(role)).User("", ""), authz.Attributes{Verb: "get", Path: path}), nil
+	return resp.Header.Get(headerAllowed) == "true", nil
 }

@@ -33,10 +33,6 @@ func TestRetryableErrorsHaveRetryAfter(t *testing.T) {
 	want("read with an unreachable leader", rpc(c.client, skeinv1connect.ClusterServiceListTokensProcedure, "{}"), 503, "1")
 	want("write that may have been applied", rpc(c.client, skeinv1connect.ClusterServicePatchProcedure, patch), 503, "")
 
-	c.leader.Server.Cfg.Format = func() uint32 { return 11 }
-	want("write during an upgrade", root.Do("POST", kubeConfigMaps, `metadata: {name: b}`), 503, "1")
-	c.leader.Server.Cfg.Format = nil
-
 	c.leader.Consensus.SetLeader("")
 	peer := httptest.NewServer(c.leader.Server.KubePeerHandler()) // does not wait for an election
 	defer peer.Close()

@@ -10,10 +10,9 @@ import (
 	"connectrpc.com/connect/v2"
 
 	"github.com/skein-dev/skein/agent/object"
-	"github.com/skein-dev/skein/agent/object/listing"
-	"github.com/skein-dev/skein/agent/object/release"
 	"github.com/skein-dev/skein/consensus"
 	"github.com/skein-dev/skein/consensus/state"
+	"github.com/skein-dev/skein/internal/protocol/compat"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 	"github.com/skein-dev/skein/proto/skein/v1/skeinv1connect"
 )
@@ -79,13 +78,13 @@ type remote struct {
 	failed func(error) // called with the error that ends a stream; may be nil
 }
 
-// Follow streams changes from the other agent. A voter that runs an older build rejects a request
-// for kinds that it does not support, so Follow retries without those kinds. That is safe, because
-// objects of those kinds cannot exist while that voter is in the cluster.
+// Follow streams changes from the other agent. A voter of the previous release rejects a request for
+// kinds that it does not know, so Follow retries without them. That is safe, because objects of those
+// kinds cannot exist while that voter is in the cluster.
 func (r remote) Follow(ctx context.Context, since uint64, epoch string, sels []state.Selector) iter.Seq2[state.Batch, error] {
 	return func(yield func(state.Batch, error) bool) {
-		for i := 0; ; i++ {
-			accepted := i == len(newerKinds)
+		for _, isLast := range []bool{false, true} {
+			accepted := isLast
 			for b, err := range r.follow(ctx, since, epoch, sels) {
 				if !accepted && connect.CodeOf(err) == connect.CodePermissionDenied {
 					break
@@ -102,27 +101,15 @@ func (r remote) Follow(ctx context.Context, since uint64, epoch string, sels []s
 			if accepted {
 				return
 			}
-			sels = slices.DeleteFunc(slices.Clone(sels), func(s state.Selector) bool { return slices.Contains(newerKinds[i], s.Kind) })
+			sels = slices.DeleteFunc(slices.Clone(sels), selectsNewKind)
 		}
 	}
 }
 
-// networkKinds are the kinds that were introduced together with Pod networking.
-var networkKinds = []string{object.KindService, object.KindEndpointSlice, object.KindResolvedNetworkPolicy}
-
-// routerKinds configure the HTTP router.
-var routerKinds = []string{object.KindRouter, object.KindSite, object.KindTLSCertificate, object.KindGatewayAddress}
-
-// newerKinds lists groups of kinds that older builds do not support, newest first. Follow drops one
-// group after another from its request until the other agent accepts the request.
-var newerKinds = [][]string{
-	{object.KindProjectNetwork, object.KindDockerNetwork},
-	{object.KindProjectPlacement, listing.KindListing, object.KindDockerProject},
-	{release.KindClosure},
-	routerKinds,
-	{object.KindVolumeAssignment},
-	{object.KindAddressPool},
-	networkKinds,
+// selectsNewKind reports whether a selector names a kind that the previous release lacks.
+func selectsNewKind(s state.Selector) bool {
+	k, known := object.KindNamed(s.Kind)
+	return known && k.Since > compat.PreviousFormat
 }
 
 func (r remote) follow(ctx context.Context, since uint64, epoch string, sels []state.Selector) iter.Seq2[state.Batch, error] {

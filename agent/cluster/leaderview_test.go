@@ -5,7 +5,6 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"net/netip"
-	"slices"
 	"testing"
 
 	"connectrpc.com/connect/v2"
@@ -88,18 +87,16 @@ func TestLeaderViewIgnoresSelfAsLeader(t *testing.T) {
 	}
 }
 
-// oldVoter is a voter whose build predates the network kinds.
+// oldVoter is a voter of the previous release.
 type oldVoter struct {
 	skeinv1connect.UnimplementedPeerServiceHandler
 
-	network   bool // supports the network kinds, but no later ones
 	rejectAll bool // rejects every request
 }
 
 func (e oldVoter) Follow(_ context.Context, req *skeinv1.FollowRequest, stream skeinv1connect.PeerServiceFollowServerStream) error {
 	for _, s := range req.GetSelectors() {
-		if e.rejectAll || s.GetKind() == object.KindAddressPool || slices.Contains(routerKinds, s.GetKind()) ||
-			!e.network && slices.Contains(networkKinds, s.GetKind()) {
+		if e.rejectAll || s.GetKind() == object.KindProjectNetwork || s.GetKind() == object.KindDockerNetwork {
 			return connect.NewError(connect.CodePermissionDenied, "no "+s.GetKind())
 		}
 	}
@@ -112,8 +109,7 @@ func TestFollowOlderVoter(t *testing.T) {
 		index uint64
 		code  connect.Code
 	}{
-		{oldVoter{}, 6, connect.CodeUnknown}, // end of stream
-		{oldVoter{network: true}, 7, connect.CodeUnknown},
+		{oldVoter{}, 7, connect.CodeUnknown}, // end of stream
 		{oldVoter{rejectAll: true}, 0, connect.CodePermissionDenied},
 	} {
 		server := connect.NewServer()
@@ -128,10 +124,8 @@ func TestFollowOlderVoter(t *testing.T) {
 		selectors := []state.Selector{
 			{Kind: object.KindPod},
 			{Kind: object.KindService},
-			{Kind: object.KindAddressPool},
-			{Kind: object.KindRouter},
-			{Kind: object.KindSite},
-			{Kind: object.KindTLSCertificate},
+			{Kind: object.KindProjectNetwork},
+			{Kind: object.KindDockerNetwork},
 		}
 		for b, err := range r.Follow(t.Context(), 0, "", selectors) {
 			got = max(got, b.Index)

@@ -1,13 +1,11 @@
 package node
 
 import (
-	"encoding/json"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/skein-dev/skein/agent/object/storage"
 	"github.com/skein-dev/skein/internal/dev/testtier"
@@ -17,11 +15,9 @@ import (
 // assignVolumes sets the node's volume assignment, as the leader would.
 func (w *world) assignVolumes(volumes map[string]storage.NodeVolume) {
 	w.t.Helper()
-	body, err := json.Marshal(volumes)
-	if err != nil {
-		w.t.Fatal(err)
-	}
-	w.putObject(&corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: "n1", UID: "node-1", Annotations: map[string]string{storage.AnnotationNodeVolumes: string(body)}}})
+	assignment := storage.NewVolumeAssignment("n1", "node-1")
+	assignment.Volumes = volumes
+	w.putObject(assignment)
 }
 
 func TestLeaderlessNodeDoesNotStartReplicatedVolumes(t *testing.T) {

@@ -33,9 +33,6 @@ const (
 	orphanRecordTTL = time.Hour // how long a record is kept if no agent saw the Pod's deletion
 )
 
-// legacyTempSuffix is the suffix of the temporary files that older builds used to write records.
-const legacyTempSuffix = ".new"
-
 // records stores the container history of each Pod on disk, because a user may ask why a container
 // exited hours after the exit, or after the agent has restarted.
 type records struct {
@@ -110,7 +107,7 @@ func (r *records) forget(uid types.UID) {
 	if r.dir == "" {
 		return
 	}
-	for _, path := range []string{r.path(uid), r.path(uid) + legacyTempSuffix, atomicfile.TempPath(r.path(uid)), r.marker(uid), filepath.Join(r.dir, string(uid)+interruptedSuffix)} {
+	for _, path := range []string{r.path(uid), atomicfile.TempPath(r.path(uid)), r.marker(uid), filepath.Join(r.dir, string(uid)+interruptedSuffix)} {
 		if err := os.Remove(path); err != nil && !errors.Is(err, fs.ErrNotExist) {
 			r.log.Warn("cannot remove record of deleted pod", "uid", string(uid), "err", err)
 		}

@@ -6,7 +6,6 @@ import (
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/skein-dev/skein/agent/object/core"
 	"github.com/skein-dev/skein/agent/object/storage"
@@ -30,9 +29,9 @@ func TestDeletedVolumeIsKeptWhileInUse(t *testing.T) {
 				}
 			}))
 		}
-		w.putObject(&corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: "n1", UID: "uid-n1", Annotations: map[string]string{
-			storage.AnnotationDeletedVolumes: `{"running":"1970-01-01T00:00:00Z","finished":"1970-01-01T00:00:00Z"}`,
-		}}})
+		assignment := storage.NewVolumeAssignment("n1", "uid-n1")
+		assignment.Deleted = map[string]time.Time{"running": time.Unix(0, 0), "finished": time.Unix(0, 0)}
+		w.putObject(assignment)
 		defer w.run()()
 		advance(2 * time.Minute)
 		remaining, err := w.volumes.Volumes()
@@ -52,19 +51,21 @@ func TestDeletedVolumeIsTrashedAfterReplication(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		node := &corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: "n1", UID: "uid-n1", Annotations: map[string]string{
-			storage.AnnotationDeletedVolumes: `{"copied":"9999-01-01T00:00:00Z","kept":"9999-01-01T00:00:00Z"}`,
-			storage.AnnotationNodeVolumes:    `{"copied":{"claim":"default/a","generation":1,"copies":["n2"]},"kept":{"claim":"default/b","generation":1}}`,
-		}}}
-		w.putObject(node)
+		nextYear := time.Now().AddDate(1, 0, 0)
+		assignment := storage.NewVolumeAssignment("n1", "uid-n1")
+		assignment.Deleted = map[string]time.Time{"copied": nextYear, "kept": nextYear}
+		assignment.Volumes = map[string]storage.NodeVolume{
+			"copied": {Claim: "default/a", Generation: 1, Replicas: []string{"n2"}},
+			"kept":   {Claim: "default/b", Generation: 1},
+		}
+		w.putObject(assignment)
 		defer w.run()()
 		advance(2 * time.Minute)
 		if trashed, err := w.volumes.Volumes(); err != nil || trashed["copied"] || !trashed["kept"] {
 			t.Errorf("Volumes() = %v, %v, want only the unreplicated volume in the trash", trashed, err)
 		}
-		node = node.DeepCopy()
-		node.Annotations[storage.AnnotationNodeVolumes] = `{"copied":{"claim":"default/a","generation":1}}`
-		w.putObject(node)
+		assignment.Volumes = map[string]storage.NodeVolume{"copied": {Claim: "default/a", Generation: 1}}
+		w.putObject(assignment)
 		advance(2 * time.Minute)
 		if trashed, err := w.volumes.Volumes(); err != nil || !trashed["copied"] {
 			t.Errorf("after replication: Volumes() = %v, %v, want the volume in the trash", trashed, err)

@@ -194,7 +194,7 @@ type BackupChange func(i int, s *backup.Status) []backup.Event
 // UpdateBackupStatus re-reads the members and applies change to each. It returns the operations to
 // commit and each member's events. It skips a member whose claim is no longer bound to the same
 // volume.
-func UpdateBackupStatus(store Getter, format uint32, members []*BackupMember, now time.Time, change BackupChange) ([]*logv1.Op, [][]backup.Event, error) {
+func UpdateBackupStatus(store Getter, members []*BackupMember, now time.Time, change BackupChange) ([]*logv1.Op, [][]backup.Event, error) {
 	var all []*logv1.Op
 	events := make([][]backup.Event, len(members))
 	for i, old := range members {
@@ -210,10 +210,8 @@ func UpdateBackupStatus(store Getter, format uint32, members []*BackupMember, no
 			return nil, nil, err
 		}
 		events[i] = change(i, &recorded.Backup)
-		if format >= backup.FormatVerify {
-			recorded.Backup.Annotate(m.Volume)
-		}
-		ops, err := PutVolumeState(store, format, m.Volume, recorded)
+		recorded.Backup.Annotate(m.Volume)
+		ops, err := PutVolumeState(store, m.Volume, recorded)
 		if err != nil {
 			return nil, nil, err
 		}

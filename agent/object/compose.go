@@ -7,10 +7,6 @@ import (
 	"github.com/skein-dev/skein/agent/object/release"
 )
 
-// FormatCompose is the first stored format in which all nodes inspect images and honor the Pod
-// annotations of Compose services.
-const FormatCompose = 12
-
 // AnnotationImageDigests, on a Pod or a Pod template, is a JSON object that maps image references
 // to the digests that the containers must run. The keys are references rather than container names,
 // so that an entry no longer applies once the container's image is edited.

@@ -13,7 +13,6 @@ import (
 	"k8s.io/apimachinery/pkg/runtime"
 	utiljson "k8s.io/apimachinery/pkg/util/json"
 
-	"github.com/skein-dev/skein/agent/object/extension"
 	"github.com/skein-dev/skein/agent/object/kind"
 	"github.com/skein-dev/skein/consensus/state"
 )
@@ -134,8 +133,8 @@ func SchemaID(row *state.Row) string {
 
 // customTemplate holds the parts that the descriptors of all custom kinds share.
 var customTemplate = kind.New(kind.Kind{
-	Manifest: true, Since: extension.Format,
-	Restore: kind.RestoreLast, Deletion: kind.DeleteAtOnce, Writer: kind.RoleEdit, Awaits: kind.No, OnDrain: kind.DrainNothing,
+	Manifest: true,
+	Restore:  kind.RestoreLast, Deletion: kind.DeleteAtOnce, Writer: kind.RoleEdit, Awaits: kind.No, OnDrain: kind.DrainNothing,
 }, kind.Parts[Custom]{
 	Columns: []kind.ColumnOf[Custom]{
 		kind.NameColumn[Custom](),

@@ -11,7 +11,6 @@ import (
 	"github.com/skein-dev/skein/agent/object/core"
 	"github.com/skein-dev/skein/agent/object/kind"
 	"github.com/skein-dev/skein/agent/object/podspec"
-	"github.com/skein-dev/skein/agent/object/storage"
 	"github.com/skein-dev/skein/consensus/state"
 )
 
@@ -38,15 +37,14 @@ func AddressIndex(addr string) string { return kind.IndexAddress + addr }
 // connections for a Deployment that may sleep.
 const IndexOnDemand = "on-demand"
 
-// A Hint is an index string that lets a reader skip rows without decoding them. Older builds
-// write no hints, so a hint must be tested with [MayHave] and never used to list rows.
+// A Hint is an index string that lets a reader skip rows without decoding them. Rows from before
+// format 12 have none, so a hint must be tested with [MayHave] and never used to list rows.
 type Hint string
 
 // Hints without a parameter.
 const (
 	HintPodFinished Hint = "finished"   // a Pod that has succeeded or failed
 	HintPullNever   Hint = "pull-never" // a Pod or template with imagePullPolicy Never
-	HintNodeVolumes Hint = "volumes"    // a Node with storage.AnnotationNodeVolumes
 )
 
 // hinted marks the rows that were written with all hints. A build that adds a hint must change
@@ -65,7 +63,7 @@ func MayHave(row *state.Row, hint Hint) bool {
 	return slices.Contains(row.Index, string(hint)) || !slices.Contains(row.Index, hinted)
 }
 
-// hintsOf returns the hints of an object, followed by the hinted marker. Only Nodes, Pods and kinds
+// hintsOf returns the hints of an object, followed by the hinted marker. Only Pods and kinds
 // with a Pod template have hints.
 func hintsOf(obj Object) []string {
 	var out []string
@@ -76,9 +74,6 @@ func hintsOf(obj Object) []string {
 	}
 	template, hasTemplate := PodTemplateOf(obj)
 	switch o := obj.(type) {
-	case *corev1.Node:
-		_, ok := o.Annotations[storage.AnnotationNodeVolumes]
-		add(HintNodeVolumes, ok)
 	case *corev1.Pod:
 		add(HintPodFinished, core.PodFinished(o))
 		if replaced := Replaces(o); replaced != nil {

@@ -9,7 +9,6 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/skein-dev/skein/agent/object/kind"
-	"github.com/skein-dev/skein/agent/object/storage"
 )
 
 func TestMayHave(t *testing.T) {
@@ -22,7 +21,7 @@ func TestMayHave(t *testing.T) {
 	replacement := &corev1.Pod{ObjectMeta: meta}
 	kind.SetJSONAnnotation(replacement, AnnotationReplacedPod, ReplacedPod{Pod: "old"})
 	all := []Hint{
-		HintPodFinished, HintPullNever, HintNodeVolumes, ReplacesHint("old"), ReplacesHint("other"),
+		HintPodFinished, HintPullNever, ReplacesHint("old"), ReplacesHint("other"),
 		ConfigHint(KindSecret, "db"), ConfigHint(KindConfigMap, "db"),
 	}
 	for name, tt := range map[string]struct {
@@ -36,11 +35,6 @@ func TestMayHave(t *testing.T) {
 		"Deployment": {
 			&appsv1.Deployment{ObjectMeta: meta, Spec: appsv1.DeploymentSpec{Template: corev1.PodTemplateSpec{Spec: spec}}},
 			[]Hint{HintPullNever, ConfigHint(KindSecret, "db")},
-		},
-		"Node": {&corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: "n", UID: "u"}}, nil},
-		"Node with volumes": {
-			&corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: "n", UID: "u", Annotations: map[string]string{storage.AnnotationNodeVolumes: "{}"}}},
-			[]Hint{HintNodeVolumes},
 		},
 	} {
 		t.Run(name, func(t *testing.T) {

@@ -7,14 +7,10 @@ import (
 	"strings"
 	"testing"
 
-	appsv1 "k8s.io/api/apps/v1"
-	corev1 "k8s.io/api/core/v1"
-	"k8s.io/apimachinery/pkg/api/resource"
-	"k8s.io/apimachinery/pkg/util/intstr"
-
 	"github.com/skein-dev/skein/agent/object/kind"
 	"github.com/skein-dev/skein/agent/object/podspec"
 	"github.com/skein-dev/skein/agent/object/schema"
+	"github.com/skein-dev/skein/internal/protocol/compat"
 )
 
 // progressInConnect lists the kinds whose progress is computed by package connect, because the
@@ -52,7 +48,7 @@ func incomplete(k *Kind) []string {
 			if f.Name == "KubernetesColumns" { // derived, like Columns
 				continue
 			}
-			if f.Name == "NewIn" || f.Name == "Inherit" || f.Name == "Preview" || f.Name == "DeepCopy" { // optional
+			if f.Name == "Since" || f.Name == "Inherit" || f.Name == "Preview" || f.Name == "DeepCopy" { // optional
 				continue
 			}
 			if f.IsExported() && v.Field(i).IsNil() != slices.Contains(without, f.Name) {
@@ -86,8 +82,8 @@ func TestKindDescriptorsAreComplete(t *testing.T) {
 		if k.Pods.Adopted == Yes && k.Selector == nil {
 			t.Errorf("%s adopts Pods but has no Selector", k.Name)
 		}
-		if k.Since > FormatNewest {
-			t.Errorf("%s requires format %d, but this build writes %d", k.Name, k.Since, FormatNewest)
+		if k.Since > compat.Format {
+			t.Errorf("%s requires format %d, but this build writes %d", k.Name, k.Since, compat.Format)
 		}
 	}
 	bare := kind.New(Kind{Name: "Job", Without: "Default"}, kind.Parts[Revision]{})
@@ -101,21 +97,32 @@ func TestKindDescriptorsAreComplete(t *testing.T) {
 		}
 	}
 	missing := incomplete(bare)
-	for _, part := range []string{"Since", "Restore", "Deletion", "Writer", "Awaits", "Fields", "Columns", "Validate", "PodTemplate", "Spec"} {
+	for _, part := range []string{"Restore", "Deletion", "Writer", "Awaits", "Fields", "Columns", "Validate", "PodTemplate", "Spec"} {
 		if !slices.Contains(missing, part) {
 			t.Errorf("kind without %s not detected: incomplete = %s", part, missing)
 		}
 	}
 }
 
-// releasedKinds are the only kinds that versions with stored format 4 support.
-var releasedKinds = strings.Fields(`Pod Deployment Revision Service EndpointSlice NetworkPolicy PodDisruptionBudget ConfigMap Secret
-	Node Namespace Event Image Selection Token Keyring Authority`)
+// released reads a list from testdata/released. Each has what the previous release supports.
+func released(t *testing.T, name string) []string {
+	t.Helper()
+	text, err := os.ReadFile("testdata/released/" + name)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return strings.Fields(string(text))
+}
 
 func TestNewKindsDeclareFormat(t *testing.T) {
+	known := released(t, "kinds.txt")
 	for _, k := range kinds {
-		if released := slices.Contains(releasedKinds, k.Name); released != (k.Since == FormatReleased) {
-			t.Errorf("%s has Since = %d; kinds that versions with stored format %d do not support need a newer format", k.Name, k.Since, FormatReleased)
+		want := uint32(compat.Format)
+		if slices.Contains(known, k.Name) {
+			want = 0
+		}
+		if k.Since != want {
+			t.Errorf("%s has Since = %d, want %d", k.Name, k.Since, want)
 		}
 	}
 }
@@ -132,64 +139,13 @@ func accepted(f *schema.Field, path string) []string {
 	return out
 }
 
-// testdata/format4.txt lists the Pod fields that versions with stored format 4 support. Every field
-// accepted since then must declare the format that introduced it.
-func TestNewPodFieldsDeclareFormat(t *testing.T) {
-	text, err := os.ReadFile("testdata/format4.txt")
-	if err != nil {
-		t.Fatal(err)
-	}
-	released := strings.Fields(string(text))
-	current := accepted(schema.NewField(podspec.Fields), "")
-	slices.Sort(current)
-	for _, path := range current {
-		if since := podFieldSince(path); !slices.Contains(released, path) && (since <= FormatReleased || since > FormatNewest) {
-			t.Errorf("versions with stored format %[2]d do not support %[1]s: add its format to newPodFields", path, FormatReleased)
-		}
-	}
-}
-
-func TestFormatOfStatefulSet(t *testing.T) {
-	maxUnavailable := intstr.FromInt32(2)
-	s := &appsv1.StatefulSet{}
-	if format, cause, err := Format(s); err != nil || format != FormatReleased+1 {
-		t.Errorf("plain StatefulSet: Format = %d (%s), %v; want %d", format, cause, err, FormatReleased+1)
-	}
-	s.Spec.UpdateStrategy.RollingUpdate = &appsv1.RollingUpdateStatefulSetStrategy{MaxUnavailable: &maxUnavailable}
-	if format, cause, err := Format(s); err != nil || format != FormatReleased+2 || !strings.HasSuffix(cause, "maxUnavailable") {
-		t.Errorf("with maxUnavailable: Format = %d (%s), %v; want %d for that field", format, cause, err, FormatReleased+2)
-	}
-}
-
-// Builds with earlier stored formats would schedule a Pod that requests an unavailable feature, and
-// run it without the feature.
-func TestFormatOfUnavailableFeatures(t *testing.T) {
-	gpu := corev1.Container{Resources: corev1.ResourceRequirements{Limits: corev1.ResourceList{"nvidia.com/gpu": resource.MustParse("1")}}}
-	none := corev1.Container{Resources: corev1.ResourceRequirements{Limits: corev1.ResourceList{"nvidia.com/gpu": resource.MustParse("0"), "cpu": resource.MustParse("1")}}}
-	disk := corev1.Volume{VolumeSource: corev1.VolumeSource{AWSElasticBlockStore: &corev1.AWSElasticBlockStoreVolumeSource{VolumeID: "vol-1"}}}
-	for name, tt := range map[string]struct {
-		spec corev1.PodSpec
-		want uint32
-	}{
-		"device":                   {corev1.PodSpec{Containers: []corev1.Container{gpu}}, podspec.FormatUnavailable},
-		"device in init container": {corev1.PodSpec{InitContainers: []corev1.Container{gpu}}, podspec.FormatUnavailable},
-		"cloud disk":               {corev1.PodSpec{Volumes: []corev1.Volume{disk}}, podspec.FormatUnavailable},
-		"zero devices":             {corev1.PodSpec{Containers: []corev1.Container{none}}, FormatReleased},
-	} {
-		t.Run(name, func(t *testing.T) {
-			if format, cause, err := Format(&corev1.Pod{Spec: tt.spec}); err != nil || format != tt.want {
-				t.Errorf("got format %d (%q), %v; want %d", format, cause, err, tt.want)
-			}
-		})
-	}
-}
-
-func TestFormatOfPodAnnotations(t *testing.T) {
-	for _, key := range []string{podspec.AnnotationUser + "main", podspec.AnnotationFileOwners} {
-		d := &appsv1.Deployment{}
-		d.Spec.Template.Annotations = map[string]string{key: "x"}
-		if format, cause, err := Format(d); err != nil || format != podspec.FormatUser || !strings.HasSuffix(cause, key) {
-			t.Errorf("with %s: Format = %d (%s), %v; want %d for that annotation", key, format, cause, err, podspec.FormatUser)
+// A node of the previous release would run a Pod without a field that it does not know.
+func TestNewPodFieldsWaitForTheUpgrade(t *testing.T) {
+	known := released(t, "podfields.txt")
+	for _, path := range accepted(schema.NewField(podspec.Fields), "") {
+		if !slices.Contains(known, path) {
+			t.Errorf("%s does not support %s: refuse it in admission until the cluster has format %d, and then list it",
+				compat.PreviousRelease, path, compat.Format)
 		}
 	}
 }

@@ -104,62 +104,6 @@ const (
 	KindAuthority = "Authority" // internal
 )
 
-// FormatNewest is the newest stored format that this build reads and writes. Raise it when storing
-// anything that builds of the previous format would misread.
-//
-//	5  HorizontalPodAutoscaler, StatefulSet, PersistentVolumeClaim, PersistentVolume
-//	6  StorageClass; manually created, replicated and moved PersistentVolumes
-//	7  Job, CronJob, DaemonSet, ReplicaSet; the remaining Kubernetes features for scheduling and limiting Pods
-//	8  LimitRange, AddressPool, LoadBalancer Services; volumes populated from images; Service aliases;
-//	   ServiceAccount, Role, ClusterRole and their bindings
-//	9  user-defined Endpoints and EndpointSlices; ephemeral and nfs volumes; container users given by name;
-//	   owners of mounted files
-//	10 Pods that request unavailable features, such as devices and cloud disks;
-//	   Services that wait for another Service's port; application metrics in HorizontalPodAutoscalers;
-//	   address leases that expire within a second
-//	11 the host field of probes and hooks; ServiceAccount tokens; PersistentVolumes of other CSI drivers
-//	12 VolumeState, VolumeAssignment, BackupSchedule, NotificationTarget and NotificationSilence;
-//	   container settings of Compose services;
-//	   the annotations backup-verify, last-backup and last-backup-state;
-//	   backup schedules with Sunday as the last weekday (7, fri-sun) or a nonstandard descriptor spelling (@Daily);
-//	   CronJobs with "@every" or a schedule that is never due; local volumes for ReadWriteMany and ReadOnlyMany claims;
-//	   the compose.skein.dev/* Pod annotations, which older nodes ignore;
-//	   Services that forward all ports; Compose networks, links and Pod host names;
-//	   Lease; finalizers; the annotation api-token; kubectl's encrypted copy of a Secret;
-//	   readiness and scheduling gates; owners and finalizers in claim templates; admission policies;
-//	   the annotations operated, user-defined and rollback=auto;
-//	   MutatingWebhookConfiguration and ValidatingWebhookConfiguration;
-//	   ServiceEndpoints; the Deployment's settings in Revisions;
-//	   CustomResourceDefinition and custom objects;
-//	   Ingress, IngressClass, Router, Site, TLSCertificate and GatewayAddress;
-//	   HorizontalPodAutoscalers with minReplicas 0 or the metric requests_per_second
-//	13 the address ranges of the cluster; enforced Pod Security labels; Operation and RebootWindow; DNSZone;
-//	   APIService; enforced admission policies;
-//	   ignored fields that older builds drop from Pod templates or reject; the reclaim policy Recycle;
-//	   the provider of an AddressPool; the Router's external account binding;
-//	   ControllerRevision, PodTemplate and RuntimeClass; extended resources in Nodes and quotas;
-//	   ephemeral containers and resized Pods;
-//	   incremental BackupSchedules; paused BackupSchedules and NotificationTargets;
-//	   the certificate authority of a BackupSchedule; the annotation backup.skein.dev/restoring;
-//	   the annotations skein.dev/kubernetes-rollout and skein.dev/next-images;
-//	   state annotations and the label pod-template-hash in the templates of workloads;
-//	   forward authentication in Ingresses that the router serves
-//	14 AddressPools whose provider translates the address; the annotation exclusive on a Namespace;
-//	   the addressing style of BackupSchedules;
-//	   the annotation report-errors; the growth of mirrored volumes; enforced AppArmor profiles;
-//	   Operations that replace mirror processes; Origin; ReleaseHistory and ReleaseContent;
-//	   ProjectCopy and its egress limit;
-//	   the retention tiers and the checks of BackupSchedules;
-//	   snapshots of mirrored volumes; mirrored volumes without a reservation;
-//	   thin volumes; the annotations thin, mirrored, automatic and volume-not-mirrored
-//	15 releases that the leader runs; snapshots with one cut across nodes
-//	16 the services that a trial has killed; backups that read the snapshot of a trial; rehearsals;
-//	   the content of pages; reviews, symptoms and coverage of updates;
-//	   ProjectPlacement; ProjectListing and the discovery socket; DockerProject; Recovery and held projects
-//	17 revisions that keep a failed image; releases that need their snapshot; the initial volumes of a ProjectPlacement;
-//	   ProjectNetwork and DockerNetwork; the IPv6 ports of Compose services
-const FormatNewest = 17
-
 // kinds lists all kinds in display order. See DESIGN.md for how to add one.
 var kinds = slices.Concat(workloads, []*Kind{
 	networking.ServiceKind(), networking.EndpointsKind(), networking.EndpointSliceKind(), networking.NetworkPolicyKind(), networking.AddressPoolKind(), policy.PodDisruptionBudgetKind(),

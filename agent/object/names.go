@@ -204,8 +204,8 @@ func ValidName(name string) error {
 // manifests that were exported from a cluster, and are ignored there.
 func IsClusterAnnotation(key string) bool {
 	switch key {
-	case AnnotationApplied, AnnotationAppliedBy, AnnotationRevision, AnnotationRollbackTarget, AnnotationPromoted, AnnotationKey, AnnotationAdvertise, AnnotationTunnelKey, AnnotationDrain, core.AnnotationVolumes, storage.AnnotationVolumeNew, storage.AnnotationKeptUntil, storage.AnnotationDeletedVolumes,
-		storage.AnnotationVolumeUnused, storage.AnnotationVolumeDiscarded, storage.AnnotationVolumeReplaced, storage.AnnotationNodeVolumes, storage.AnnotationVolumeGeneration, storage.AnnotationVolumeMirrored, storage.AnnotationVolumeThin, storage.AnnotationVolumeDeviceSize, storage.AnnotationVolumeNotMirrored, storage.AnnotationVolumeCopies, storage.AnnotationVolumeMove, batch.AnnotationRecord, quota.AnnotationLimits, networking.AnnotationPodAddresses,
+	case AnnotationApplied, AnnotationAppliedBy, AnnotationRevision, AnnotationRollbackTarget, AnnotationPromoted, AnnotationKey, AnnotationAdvertise, AnnotationTunnelKey, AnnotationDrain, core.AnnotationVolumes, storage.AnnotationVolumeNew, storage.AnnotationKeptUntil,
+		storage.AnnotationVolumeUnused, storage.AnnotationVolumeDiscarded, storage.AnnotationVolumeReplaced, storage.AnnotationVolumeGeneration, storage.AnnotationVolumeMirrored, storage.AnnotationVolumeThin, storage.AnnotationVolumeDeviceSize, storage.AnnotationVolumeNotMirrored, batch.AnnotationRecord, quota.AnnotationLimits, networking.AnnotationPodAddresses,
 		apps.AnnotationOperated, apps.AnnotationKubernetesRollout, core.AnnotationNextImages, networking.AnnotationUserDefined, AnnotationSubmitted, core.AnnotationUnused, core.AnnotationFirstAccount, core.AnnotationLaterAccount, rbac.AnnotationActive, podsecurity.AnnotationActive, AnnotationBuiltin, podspec.AnnotationTokenMounted, ingress.AnnotationClaims, autoscaling.AnnotationAsleep, autoscaling.AnnotationOnDemand:
 		return true
 	case networking.AnnotationPodPorts, core.AnnotationCopyOf, core.AnnotationExpires, discovery.AnnotationListed:

@@ -9,10 +9,6 @@ import (
 	"github.com/skein-dev/skein/internal/project/imagename"
 )
 
-// FormatNamespaceImages is the stored format that introduces the images of a namespace and expiry
-// rules. An older node would look for a namespace's image in a registry.
-const FormatNamespaceImages = 13
-
 // NamespaceImage returns the reference under which a namespace's own image ref is stored. ref must
 // be in familiar form. A reference that already belongs to a namespace is returned unchanged.
 func NamespaceImage(namespace, ref string) string { return imagename.InNamespace(namespace, ref) }

@@ -29,7 +29,6 @@ const ManagerApply = "skein"
 // FormatAppliedBy on.
 const (
 	AnnotationAppliedBy = "skein.dev/applied-by"
-	FormatAppliedBy     = 12
 )
 
 // LastChanged returns who last modified an object, and when. It returns zero values if that is

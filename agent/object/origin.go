@@ -30,9 +30,3 @@ func PausedBackupsText(namespace string) string {
 	return fmt.Sprintf("the volume backups of namespace %s are paused after a restore (if this cluster replaces the original, run %q)",
 		namespace, cluster.ResumeVolumesCommand(namespace))
 }
-
-// CannotPauseBackupsText reports that the stored format is too old for a restore to pause them.
-func CannotPauseBackupsText(namespace string) string {
-	return fmt.Sprintf("the volume backups of namespace %s cannot be paused, because a node runs an older version; they will "+
-		"write to the original cluster's bucket, and delete expired backups there", namespace)
-}

@@ -14,10 +14,6 @@ import (
 	logv1 "github.com/skein-dev/skein/proto/log/v1"
 )
 
-// FormatFinalizers is the stored format that introduced finalizers, and owner references that
-// users set.
-const FormatFinalizers = 12
-
 const (
 	indexFinalizers = "finalizers"
 	// IndexFinalizing is the index string of the deleted objects that wait for finalizers.

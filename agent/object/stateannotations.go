@@ -78,22 +78,3 @@ func wasWritten(obj metav1.Object, key string) bool {
 	var applied struct{ Annotations []string }
 	return strings.Contains(text, key) && json.Unmarshal([]byte(text), &applied) == nil && slices.Contains(applied.Annotations, key)
 }
-
-// formatCopiedTemplates is the stored format from which a Pod template may have the state
-// annotations and the hash label of the object that it was copied from. Older builds would give the
-// Pods that state, and would take the Revisions for those of a Deployment.
-const formatCopiedTemplates = 13
-
-// copiedMetadata describes a part of a template's metadata that requires formatCopiedTemplates, or
-// returns "".
-func copiedMetadata(template *metav1.ObjectMeta) string {
-	if _, ok := template.Labels[LabelTemplateHash]; ok {
-		return "the template's label " + LabelTemplateHash
-	}
-	for _, key := range slices.Sorted(maps.Keys(template.Annotations)) {
-		if IsStateAnnotation(key) && strings.HasPrefix(key, annotationPrefix) && key != batch.AnnotationExtraRun { // every release sets that one
-			return "the template's annotation " + key
-		}
-	}
-	return ""
-}

@@ -6,6 +6,7 @@ import (
 	"errors"
 
 	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/skein-dev/skein/agent/object/storage"
 	"github.com/skein-dev/skein/consensus/state"
@@ -20,9 +21,7 @@ type Getter interface {
 // VolumeStateOf returns the state of a PersistentVolume, which the caller may modify. The state is
 // empty if the leader has recorded nothing. It is never nil, even on error.
 func VolumeStateOf(store Getter, v *corev1.PersistentVolume) (*storage.VolumeState, error) {
-	out := &storage.VolumeState{VolumeUID: v.UID}
-	out.Name = v.Name
-	out.UID = "state-" + v.UID
+	out := storage.NewVolumeState(v)
 	if row, ok := store.Get(state.Key{Kind: KindVolumeState, Name: v.Name}); ok {
 		stored, err := Decode[storage.VolumeState](row)
 		if err != nil {
@@ -33,22 +32,12 @@ func VolumeStateOf(store Getter, v *corev1.PersistentVolume) (*storage.VolumeSta
 		}
 		out.ObjectMeta = stored.ObjectMeta // a write replaces the stale row
 	}
-	return out, out.ReadAnnotations(v)
+	return out, nil
 }
 
 // PutVolumeState returns the operations that store the changes to a PersistentVolume and its state.
 // Both must have been read from the store, and the operations fail if either row has changed since.
-// format is the cluster's stored format.
-func PutVolumeState(store Getter, format uint32, v *corev1.PersistentVolume, s *storage.VolumeState) ([]*logv1.Op, error) {
-	if format < storage.FormatVolumeState {
-		if err := s.WriteAnnotations(v); err != nil {
-			return nil, err
-		}
-		return putChanged(store, v)
-	}
-	if err := new(storage.VolumeState).WriteAnnotations(v); err != nil {
-		return nil, err
-	}
+func PutVolumeState(store Getter, v *corev1.PersistentVolume, s *storage.VolumeState) ([]*logv1.Op, error) {
 	ops, err := putChanged(store, v, s)
 	if len(ops) == 1 && ops[0].GetKey().GetKind() == KindVolumeState {
 		ops = append(ops, Check(KeyOf(v), Version(v))) // the state was derived from this version of v
@@ -87,60 +76,38 @@ func VolumeGroup(store Getter, v *corev1.PersistentVolume) ([]*corev1.Persistent
 // VolumeAssignmentOf returns the volumes assigned to a node. The caller may modify the result. It
 // is empty if the leader has assigned nothing, and is never nil, even on error.
 func VolumeAssignmentOf(store Getter, node string) (*storage.VolumeAssignment, error) {
-	a, _, err := readAssignment(store, node)
-	return a, err
-}
-
-// readAssignment is like VolumeAssignmentOf, but also returns the Node if the assignment was read
-// from the Node's annotations.
-func readAssignment(store Getter, node string) (*storage.VolumeAssignment, *corev1.Node, error) {
-	out := &storage.VolumeAssignment{}
-	out.Name = node
-	if row, ok := store.Get(state.Key{Kind: KindVolumeAssignment, Name: node}); ok {
-		stored, err := Decode[storage.VolumeAssignment](row)
-		if err != nil {
-			return out, nil, err
-		}
-		return stored, nil, nil
-	}
-	row, ok := store.Get(state.Key{Kind: KindNode, Name: node})
+	row, ok := store.Get(state.Key{Kind: KindVolumeAssignment, Name: node})
 	if !ok {
-		return out, nil, nil
+		return storage.NewVolumeAssignment(node, ""), nil
 	}
-	n, err := Decode[corev1.Node](row)
+	stored, err := Decode[storage.VolumeAssignment](row)
 	if err != nil {
-		return out, nil, err
+		return storage.NewVolumeAssignment(node, ""), err
 	}
-	out.UID = "volumes-" + n.UID
-	return out, n, out.ReadAnnotations(n)
+	return stored, nil
 }
 
 // UpdateVolumeAssignment returns the operations that apply a change to a node's VolumeAssignment.
 // It returns no operations if the node does not exist or nothing changes.
-func UpdateVolumeAssignment(store Getter, format uint32, node string, change func(*storage.VolumeAssignment)) ([]*logv1.Op, error) {
-	if _, ok := store.Get(state.Key{Kind: KindNode, Name: node}); !ok {
+func UpdateVolumeAssignment(store Getter, node string, change func(*storage.VolumeAssignment)) ([]*logv1.Op, error) {
+	nodeRow, ok := store.Get(state.Key{Kind: KindNode, Name: node})
+	if !ok {
 		return nil, nil
 	}
-	a, legacy, err := readAssignment(store, node)
+	a, err := VolumeAssignmentOf(store, node)
 	if err != nil {
 		return nil, err
 	}
+
+	isNew := Version(a) == 0
+	if isNew {
+		a = storage.NewVolumeAssignment(node, types.UID(nodeRow.UID))
+	}
 	change(a)
-	switch {
-	case legacy == nil:
-		return putChanged(store, a)
-	case format < storage.FormatVolumeState:
-		if err := a.WriteAnnotations(legacy); err != nil {
-			return nil, err
-		}
-		return putChanged(store, legacy)
-	case a.Volumes == nil && len(a.Deleted) == 0 && legacy.Annotations[storage.AnnotationDeletedVolumes] == "":
+	if isNew && a.Volumes == nil && len(a.Deleted) == 0 {
 		return nil, nil
 	}
-	if err := new(storage.VolumeAssignment).WriteAnnotations(legacy); err != nil {
-		return nil, err
-	}
-	return putChanged(store, a, legacy)
+	return putChanged(store, a)
 }
 
 // putChanged returns operations for the objects that differ from their rows.

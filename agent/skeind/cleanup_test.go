@@ -79,17 +79,19 @@ func TestUnreplicatedData(t *testing.T) {
 
 // writeStoredState writes a Raft log for node n1, in which n1 owns an unused volume with a current
 // replica on n2.
-func writeStoredState(t *testing.T, dir string, at time.Time, change func(*corev1.PersistentVolume)) {
+func writeStoredState(t *testing.T, dir string, at time.Time, change func(*corev1.PersistentVolume, *storage.VolumeState)) {
 	t.Helper()
 	v := storage.ProvisionedVolume{Claim: &corev1.PersistentVolumeClaim{ObjectMeta: metav1.ObjectMeta{Name: "data", Namespace: "default", UID: "1"}}, Node: "n1", UID: "2"}.Object()
 	v.Name = "pvc-1"
 	v.Annotations = map[string]string{storage.AnnotationVolumeUnused: at.Add(-time.Hour).UTC().Format(time.RFC3339)}
-	err := objecttest.SetVolumeCopies(v, []storage.VolumeReplica{{Node: "n2", At: at}})
-	change(v)
+	s := objecttest.VolumeState(v, storage.VolumeState{Replicas: []storage.VolumeReplica{{Node: "n2", At: at}}})
+	change(v, s)
+
+	var err error
 	txn := &logv1.Txn{}
 	ready := corev1.NodeStatus{Conditions: []corev1.NodeCondition{{Type: corev1.NodeReady, Status: corev1.ConditionTrue}}}
 	for _, obj := range []object.Object{
-		v, &corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: "n1", UID: "3"}, Status: ready}, &corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: "n2", UID: "4"}, Status: ready},
+		v, s, &corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: "n1", UID: "3"}, Status: ready}, &corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: "n2", UID: "4"}, Status: ready},
 	} {
 		op, opErr := object.Put(obj, 0)
 		txn.Ops = append(txn.Ops, op)
@@ -107,21 +109,23 @@ func writeStoredState(t *testing.T, dir string, at time.Time, change func(*corev
 
 func TestCheckStoredState(t *testing.T) {
 	now := time.Now()
-	same := func(*corev1.PersistentVolume) {}
+	same := func(*corev1.PersistentVolume, *storage.VolumeState) {}
 	for name, tt := range map[string]struct {
 		age    time.Duration
-		change func(*corev1.PersistentVolume)
+		change func(*corev1.PersistentVolume, *storage.VolumeState)
 		want   string
 	}{
 		"replicated since its last use": {age: time.Minute, change: same},
 		"old state":                     {age: 3 * 24 * time.Hour, change: same, want: "but that was 3d ago"},
 		"state from the future":         {age: -time.Hour, change: same, want: "was replicated at the agent's last contact"},
-		"in use":                        {age: time.Minute, change: func(v *corev1.PersistentVolume) { delete(v.Annotations, storage.AnnotationVolumeUnused) }, want: "default/data (newer than the replica on n2"},
-		"never replicated":              {age: time.Minute, change: func(v *corev1.PersistentVolume) { delete(v.Annotations, storage.AnnotationVolumeCopies) }, want: "no replica on another node"},
-		"moved":                         {age: time.Minute, change: func(v *corev1.PersistentVolume) { storage.SetVolumeNode(v, "n2") }},
-		"moved to a removed node": {age: time.Minute, change: func(v *corev1.PersistentVolume) {
+		"in use": {age: time.Minute, change: func(v *corev1.PersistentVolume, _ *storage.VolumeState) {
+			delete(v.Annotations, storage.AnnotationVolumeUnused)
+		}, want: "default/data (newer than the replica on n2"},
+		"never replicated": {age: time.Minute, change: func(_ *corev1.PersistentVolume, s *storage.VolumeState) { s.Replicas = nil }, want: "no replica on another node"},
+		"moved":            {age: time.Minute, change: func(v *corev1.PersistentVolume, _ *storage.VolumeState) { storage.SetVolumeNode(v, "n2") }},
+		"moved to a removed node": {age: time.Minute, change: func(v *corev1.PersistentVolume, s *storage.VolumeState) {
 			storage.SetVolumeNode(v, "n3")
-			delete(v.Annotations, storage.AnnotationVolumeCopies)
+			s.Replicas = nil
 		}, want: "its node n3 is removed"},
 	} {
 		dir := t.TempDir()

@@ -68,12 +68,7 @@ func stopPods(ctx context.Context, agent *http.Client, out io.Writer, req shutdo
 		return fmt.Errorf("stop Pods: %w", err)
 	}
 	defer resp.Body.Close()
-	switch resp.StatusCode {
-	case http.StatusOK:
-	case http.StatusNotFound:
-		_, _ = fmt.Fprintln(out, "the running agent is from an earlier release; the remaining Pods stop with the host")
-		return nil
-	default:
+	if resp.StatusCode != http.StatusOK {
 		return fmt.Errorf("stop Pods: the agent responded with %s", resp.Status)
 	}
 	if _, err := io.Copy(out, resp.Body); err != nil {

@@ -2,13 +2,10 @@ package store
 
 import (
 	"errors"
-	"fmt"
 	"strings"
 	"testing"
 
-	"github.com/skein-dev/skein/agent/auth/authz"
 	"github.com/skein-dev/skein/agent/object/manifest"
-	"github.com/skein-dev/skein/agent/object/rbac"
 )
 
 const accessText = `
@@ -36,26 +33,6 @@ kind: Pod
 metadata: {name: state}
 spec: {serviceAccountName: state, containers: [{name: c, image: "i:1"}]}
 `
-
-func TestBindingsAreInactiveDuringUpgrade(t *testing.T) {
-	s := withDefault(t)
-	s.cfg.Format = func() uint32 { return rbac.FormatEnforced - 1 }
-	done, err := s.Apply(t.Context(), admin, manifests(t, accessText), ApplyOptions{})
-	if err != nil {
-		t.Fatal(err)
-	}
-	inactive := authz.InactiveBindings(s.state())
-	if len(inactive) != 2 || s.authorizer.HasBinding(DefaultNamespace, "state") || !strings.Contains(fmt.Sprint(done.Results), "after all nodes are upgraded") {
-		t.Fatalf("inactive bindings = %v, results = %v; want two, with warnings", inactive, done.Results)
-	}
-	if _, err := s.ActivateBinding(t.Context(), admin, inactive[0].Key); err == nil {
-		t.Error("ActivateBinding() succeeded before the upgrade was complete")
-	}
-	s.cfg.Format = nil
-	if _, err := s.ActivateBinding(t.Context(), admin, inactive[0].Key); err != nil || !s.authorizer.HasBinding(DefaultNamespace, "state") {
-		t.Errorf("ActivateBinding() = %v, want the binding to take effect", err)
-	}
-}
 
 func TestClusterRoleBindingNeedsSubjectNamespace(t *testing.T) {
 	_, err := manifest.Parse("m.yaml", []byte(strings.Replace(accessText, ", namespace: default", "", 1)), "")

@@ -6,7 +6,6 @@ import (
 	"testing"
 
 	"github.com/skein-dev/skein/agent/auth/authz"
-	"github.com/skein-dev/skein/agent/object/networking"
 )
 
 func poolText(provider string) string {
@@ -38,15 +37,5 @@ func TestProviderNeedsTheSystemNamespace(t *testing.T) {
 		if _, err := s.Apply(t.Context(), step.by, manifests(t, step.text), ApplyOptions{}); !errors.Is(err, step.want) {
 			t.Errorf("step %d: got %v, want %v", i, err, step.want)
 		}
-	}
-}
-
-func TestProviderNeedsItsFormat(t *testing.T) {
-	s := newStore()
-	s.cfg.Format = func() uint32 { return networking.FormatAddressProviders - 1 }
-	admin := Writer{Can: func(authz.Attributes) error { return nil }}
-	_, err := s.Apply(t.Context(), admin, manifests(t, poolText(", provider: {type: program}")), ApplyOptions{})
-	if err == nil || !strings.Contains(err.Error(), "spec.provider") {
-		t.Errorf("got %v, want a refusal of spec.provider", err)
 	}
 }

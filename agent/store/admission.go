@@ -50,32 +50,18 @@ func (s *Store) seal(w *write) (err error) {
 	return err
 }
 
-// checkFormat rejects an object that some node in the cluster would misread.
+// checkFormat rejects an object of a kind that some node in the cluster does not know.
 func (s *Store) checkFormat(obj object.Object) error {
-	if s.cfg.Format == nil {
+	k := object.KindOf(obj)
+	if s.cfg.Format == nil || k.Since <= s.cfg.Format() {
 		return nil
 	}
-	need, feature, err := object.Format(obj)
-	if err != nil {
-		return err
-	}
-	return s.requireFormat(obj, need, feature)
-}
-
-// requireFormat rejects an object with a feature that needs a format that some node lacks.
-func (s *Store) requireFormat(obj object.Object, need uint32, feature string) error {
-	if s.cfg.Format == nil {
-		return nil
-	}
-	if current := s.cfg.Format(); need > current {
-		return errorf(Refused,
-			"upgrade all nodes, wait a few seconds after the last node is ready, and try again (run \"skein get "+
-				"nodes -o wide\" to see their versions)",
-			"%s in %s requires stored format %d, but the cluster is at format %d because a node is "+
-				"down or runs an older version; nothing was changed",
-			feature, object.KeyOf(obj), need, current)
-	}
-	return nil
+	return errorf(Refused,
+		"upgrade all nodes, wait a few seconds after the last node is ready, and try again (run \"skein get "+
+			"nodes -o wide\" to see their versions)",
+		"the kind %s in %s requires stored format %d, but the cluster is at format %d because a node is "+
+			"down or runs an older version; nothing was changed",
+		k.Name, object.KeyOf(obj), k.Since, s.cfg.Format())
 }
 
 // CheckNotRevisionCopy rejects changing or deleting a Revision's copy of a ConfigMap or Secret,
@@ -131,6 +117,5 @@ func (s *Store) trackFields(w *write) (err error) {
 }
 
 func (s *Store) manager(by Writer, whole bool) ownership.Writer {
-	mixed := s.format() < object.FormatAppliedBy
-	return ownership.Writer{Name: by.Name, Whole: whole, Time: s.cfg.Now(), Mixed: mixed}
+	return ownership.Writer{Name: by.Name, Whole: whole, Time: s.cfg.Now()}
 }

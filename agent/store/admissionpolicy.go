@@ -12,8 +12,6 @@ import (
 	"github.com/skein-dev/skein/consensus/state"
 )
 
-func (s *Store) enforcesPolicies() bool { return s.format() >= admissionpolicy.FormatEnforced }
-
 // admitPolicy validates a policy or a binding, and sets whether a policy is active. An object that an
 // earlier release stored may stay invalid until its spec changes or it is activated.
 func (s *Store) admitPolicy(w *write) error {
@@ -22,7 +20,7 @@ func (s *Store) admitPolicy(w *write) error {
 		if w.by.exempt(ruleActivation) { // a restored policy keeps the state that it was saved with
 			active = admissionpolicy.IsActive(w.next)
 		}
-		admissionpolicy.SetActive(w.next, active && s.enforcesPolicies())
+		admissionpolicy.SetActive(w.next, active)
 	}
 	unchanged := w.old != nil && reflect.DeepEqual(w.kind.Spec(w.old), w.kind.Spec(w.next))
 	if w.by.exempt(rulePolicies) || unchanged && w.by.Source != FromActivation {
@@ -55,10 +53,6 @@ func (s *Store) InactivePolicies() (out []state.Key) {
 // ActivatePolicy lets an admission policy that an earlier release stored refuse requests. The action
 // is manifest.Configured if the policy was inactive.
 func (s *Store) ActivatePolicy(ctx context.Context, by Writer, key state.Key) (Result, error) {
-	if !s.enforcesPolicies() {
-		return Result{}, errorf(Refused, `upgrade all nodes (run "skein get nodes -o wide" to see their versions)`,
-			"admission policies cannot be activated while a node is down or runs an older version%s", nothingChanged)
-	}
 	return s.Change(ctx, by.From(FromActivation), Options{}, Change{Key: key, MustExist: true, Edit: func(live object.Object) (object.Object, error) {
 		if b, ok := live.(*admissionv1.ValidatingAdmissionPolicyBinding); ok {
 			return nil, errorf(Invalid, "activate its policy: "+admissionpolicy.ActivateCommand(b.Spec.PolicyName), "%s needs no activation", describeKey(key))
@@ -85,9 +79,6 @@ func (s *Store) warnInactivePolicy(set *changeSet, i int) ([]string, error) {
 		return nil, nil
 	}
 	warning := "validatingadmissionpolicy/" + policy.GetName() + " is inactive and only warns; "
-	if !s.enforcesPolicies() {
-		warning += "after all nodes are upgraded, "
-	}
 	return []string{warning + "an administrator can activate it with: " + admissionpolicy.ActivateCommand(policy.GetName())}, nil
 }
 

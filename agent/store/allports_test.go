@@ -8,7 +8,6 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/skein-dev/skein/agent/object/networking"
-	"github.com/skein-dev/skein/agent/object/podspec"
 )
 
 func TestHeadlessComposeServiceIsConverted(t *testing.T) {
@@ -28,16 +27,11 @@ func TestHeadlessComposeServiceIsConverted(t *testing.T) {
 		return done.Objects[0].(*corev1.Service)
 	}
 	apply(headless)
-	s.cfg.Format = func() uint32 { return podspec.FormatComposeNetworks - 1 }
-	if _, err := s.Apply(t.Context(), admin, manifests(t, allPorts), ApplyOptions{}); err == nil {
-		t.Error("the Service was converted although some nodes cannot forward it")
-	}
-	s.cfg.Format = nil
 	addr := apply(allPorts).Spec.ClusterIP
 	if !strings.HasPrefix(addr, "10.96.") {
 		t.Fatalf("clusterIP = %q after the conversion, want an address in the Service range", addr)
 	}
-	for _, text := range []string{headless, headless, allPorts} { // an older CLI applies the headless form
+	for _, text := range []string{headless, headless, allPorts} { // an old snapshot has the headless form
 		if got := apply(text); got.Spec.ClusterIP != addr || !networking.AllPorts(got) {
 			t.Errorf("clusterIP = %q, annotations = %v; want %s with all ports", got.Spec.ClusterIP, got.Annotations, addr)
 		}

@@ -2,7 +2,6 @@ package store
 
 import (
 	"fmt"
-	"maps"
 
 	corev1 "k8s.io/api/core/v1"
 
@@ -14,7 +13,7 @@ import (
 
 // VolumeSupport describes the volumes that the cluster can hold.
 func (s *Store) VolumeSupport() (storage.Support, error) {
-	support := storage.Support{Format: s.format(), Nodes: map[string]storage.NodeSupport{}}
+	support := storage.Support{Nodes: map[string]storage.NodeSupport{}}
 	for _, row := range s.state().List(object.KindNode, "", "") {
 		node, err := object.Decode[corev1.Node](row)
 		if err != nil {
@@ -23,25 +22,6 @@ func (s *Store) VolumeSupport() (storage.Support, error) {
 		support.Nodes[node.Name] = storage.SupportOf(&node.Status)
 	}
 	return support, nil
-}
-
-// dropThinSettings keeps a claim with these annotations working during an upgrade. They have no
-// effect yet, and an older build rejects them as unknown.
-func (s *Store) dropThinSettings(w *write) error {
-	claim := w.next.(*corev1.PersistentVolumeClaim)
-	if s.format() >= storage.FormatThin {
-		return nil
-	}
-
-	if storage.RequestsThin(claim) && w.before == nil {
-		w.result.Warnings = append(w.result.Warnings, fmt.Sprintf(
-			"persistentvolumeclaim/%s: %s is ignored until every node is upgraded, so a mirrored volume reserves its whole size",
-			claim.Name, storage.AnnotationThin))
-	}
-	claim.Annotations = maps.Clone(claim.Annotations)
-	delete(claim.Annotations, storage.AnnotationThin)
-	delete(claim.Annotations, storage.AnnotationMirrored)
-	return nil
 }
 
 // automaticWarnings warns if a new claim of an automatic class is already known to get a directory

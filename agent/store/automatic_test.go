@@ -1,7 +1,6 @@
 package store
 
 import (
-	"errors"
 	"strings"
 	"testing"
 
@@ -98,51 +97,16 @@ func TestKindAnnotationsAreValidated(t *testing.T) {
 func TestAutomaticWarnsAboutNodes(t *testing.T) {
 	t.Parallel()
 	s := storeWithDisks(t, "9Gi", "9Gi", "9Gi")
-	node, version := storedAs[corev1.Node](t, s, state.Key{Kind: object.KindNode, Name: "n2"})
-	storage.NodeSupport{OldProcess: true}.AddTo(&node.Status)
-	put(t, s, node, version)
+	for _, name := range []string{"n2", "n3"} {
+		node, version := storedAs[corev1.Node](t, s, state.Key{Kind: object.KindNode, Name: name})
+		storage.NodeSupport{NoMirrors: true}.AddTo(&node.Status)
+		put(t, s, node, version)
+	}
 
-	wantOutcome(t, "apply", applyText(t, s, dataClaim+automaticClass), "node n2 still runs the mirror process")
+	wantOutcome(t, "apply", applyText(t, s, dataClaim+automaticClass), "only one node supports mirrored volumes")
 	claim, _ := storedAs[corev1.PersistentVolumeClaim](t, s, dataClaimKey)
 	if mirrored, err := s.WillMirror(claim); mirrored || err != nil {
 		t.Errorf("WillMirror = %t, %v; want false", mirrored, err)
-	}
-}
-
-func TestAutomaticClassNeedsFormat(t *testing.T) {
-	t.Parallel()
-	s := storeWithDisks(t, "9Gi", "9Gi", "9Gi")
-	s.cfg.Format = func() uint32 { return storage.FormatThin - 1 }
-	wantOutcome(t, "new class", applyText(t, s, automaticClass), "error: requires stored format 14")
-	wantOutcome(t, "class of release 0.4.0", applyText(t, s, defaultClass), "")
-
-	patch := func() error {
-		req := &skeinv1.PatchRequest{MergePatch: []byte(`{"metadata":{"annotations":{"skein.dev/automatic":"true"}}}`)}
-		_, _, err := s.Patch(t.Context(), admin, Options{}, state.Key{Kind: object.KindStorageClass, Name: "safe"}, "", req)
-		return err
-	}
-	if refusal, ok := errors.AsType[*Error](patch()); !ok || refusal.Reason != Refused {
-		t.Errorf("patch before the upgrade: got %v, want a refusal", refusal)
-	}
-
-	s.cfg.Format = nil
-	if err := patch(); err != nil {
-		t.Fatal(err)
-	}
-	wantOutcome(t, "tiny claim", applyText(t, s, strings.Replace(dataClaim, "1Gi", "1Mi", 1)), "")
-}
-
-func TestKindAnnotationsAreDroppedBeforeUpgrade(t *testing.T) {
-	t.Parallel()
-	for annotation, want := range map[string]string{storage.AnnotationThin + ": 'true'": "reserves its whole size", storage.AnnotationMirrored + ": 'false'": ""} {
-		s := storeWithDisks(t, "9Gi", "9Gi", "9Gi")
-		s.cfg.Format = func() uint32 { return storage.FormatThin - 1 }
-		wantOutcome(t, annotation, applyText(t, s, withAnnotation(dataClaim, annotation)), want)
-
-		claim, _ := storedAs[corev1.PersistentVolumeClaim](t, s, dataClaimKey)
-		if format, cause, err := object.Format(claim); err != nil || format >= storage.FormatThin {
-			t.Errorf("%s: the stored claim needs format %d for %s (%v)", annotation, format, cause, err)
-		}
 	}
 }
 

@@ -5,7 +5,6 @@ import (
 
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/manifest"
-	"github.com/skein-dev/skein/agent/object/podspec"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
@@ -95,9 +94,6 @@ func (s builtinRules) admit(ctx context.Context, w *write) error {
 			w.setNext(next, action)
 			w.result.Warnings = append(w.result.Warnings, ignored...)
 		}
-		if err := s.dropIgnored(w); err != nil {
-			return err
-		}
 	}
 	if w.before == nil {
 		return nil
@@ -109,21 +105,6 @@ func (s builtinRules) admit(ctx context.Context, w *write) error {
 	}
 	wakeForRollout(w.old, w.next)
 	return nil
-}
-
-// dropIgnored keeps the fields that an older leader would misread out of an object; see
-// [object.DropIgnored].
-func (s builtinRules) dropIgnored(w *write) error {
-	if s.format() >= podspec.FormatIgnored || !object.DropIgnored(w.next, w.old) {
-		return nil
-	}
-	w.result.Warnings = append(w.result.Warnings, describeKey(w.Key)+": ignored fields are not stored until all nodes are upgraded")
-	if w.old == nil {
-		return nil
-	}
-	action, err := manifest.Revised(w.next, w.old)
-	w.setNext(w.next, action)
-	return err
 }
 
 // claimFields records the conflicts between a manifest and the live object. It also lets the

@@ -4,7 +4,6 @@ import (
 	"fmt"
 
 	corev1 "k8s.io/api/core/v1"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/core"
@@ -22,8 +21,8 @@ func (s *Store) warnChanged(set *changeSet, i int) ([]string, error) {
 	return append(unleased, warnSize(set.out.Objects[i])...), err
 }
 
-// warnUnleased warns if a claim requests automatic failover while a Pod that cannot get a lease uses
-// the claim. A Pod without a lease may keep writing on a lost node.
+// warnUnleased warns if a claim requests automatic failover although its node went down before all of
+// its Pods had leases. A Pod without a lease may keep writing on a lost node.
 func (s *Store) warnUnleased(obj object.Object) ([]string, error) {
 	claim, ok := obj.(*corev1.PersistentVolumeClaim)
 	if !ok {
@@ -32,37 +31,14 @@ func (s *Store) warnUnleased(obj object.Object) ([]string, error) {
 	if _, automatic := storage.FailoverAfter(claim); !automatic {
 		return nil, nil
 	}
-	if warning, err := s.warnUnleasedOnDownNode(claim); warning != nil || err != nil || s.format() >= core.FormatLateLease {
-		return warning, err
-	}
-	for _, row := range s.state().List(object.KindPod, claim.Namespace, "") {
-		pod, err := object.Decode[corev1.Pod](row)
-		if err != nil {
-			return nil, err
-		}
-		if _, err := core.PodVolumeOf(pod, claim.Name); err != nil || core.PodFinished(pod) || core.HasLeasedVolume(pod.Annotations) {
-			continue
-		}
-		restart := fmt.Sprintf(`restart the Pod with "skein delete pod %s%s"`, pod.Name, namespaceFlag(pod.Namespace))
-		if metav1.GetControllerOfNoCopy(pod) == nil {
-			restart = "delete pod " + pod.Name + " and apply it again"
-		}
-		return []string{fmt.Sprintf("persistentvolumeclaim/%s: %s takes effect only after the Pods that use the claim are restarted; %s",
-			claim.Name, storage.AnnotationOnNodeLoss, restart)}, nil
-	}
-	return nil, nil
-}
 
-// warnUnleasedOnDownNode warns if the node of a claim's directory went down before all of the claim's
-// Pods had leases.
-func (s *Store) warnUnleasedOnDownNode(claim *corev1.PersistentVolumeClaim) ([]string, error) {
-	obj, err := lookUp(s.state(), state.Key{Kind: object.KindPersistentVolume, Name: claim.Spec.VolumeName}, nil)
-	v, bound := obj.(*corev1.PersistentVolume)
+	found, err := lookUp(s.state(), state.Key{Kind: object.KindPersistentVolume, Name: claim.Spec.VolumeName}, nil)
+	v, bound := found.(*corev1.PersistentVolume)
 	if !bound || !storage.IsManaged(v) || storage.OwnershipOf(v).Leased || storage.OwnershipOf(v).Mirrored {
 		return nil, err
 	}
-	obj, err = lookUp(s.state(), state.Key{Kind: object.KindNode, Name: storage.VolumeNode(v)}, nil)
-	node, exists := obj.(*corev1.Node)
+	found, err = lookUp(s.state(), state.Key{Kind: object.KindNode, Name: storage.VolumeNode(v)}, nil)
+	node, exists := found.(*corev1.Node)
 	if !exists || core.NodeStatus(node) == "Ready" {
 		return nil, err
 	}

@@ -20,16 +20,13 @@ func TestRestoreRecordsReplacedData(t *testing.T) {
 	for _, step := range []struct {
 		volume  string
 		current bool
-		format  uint32
 		want    time.Time
 	}{
-		{"pvc-1", true, 14, time.Time{}},
-		{"pvc-2", false, 14, first.Add(time.Hour)},
-		{"pvc-3", true, 14, first.Add(time.Hour)},
-		{"pvc-4", false, 14, first.Add(3 * time.Hour)},
-		{"pvc-5", false, 13, time.Time{}},
+		{"pvc-1", true, time.Time{}},
+		{"pvc-2", false, first.Add(time.Hour)},
+		{"pvc-3", true, first.Add(time.Hour)},
+		{"pvc-4", false, first.Add(3 * time.Hour)},
 	} {
-		s.cfg.Format = func() uint32 { return step.format }
 		volumes := []RestoredVolume{{Claim: "data", ID: step.volume, Size: "1Gi"}}
 		if _, err := s.BindRestored(t.Context(), Restore{Namespace: DefaultNamespace, Node: "n1", Volumes: volumes, CurrentData: step.current}); err != nil {
 			t.Fatal(err)

@@ -6,7 +6,6 @@ import (
 	"testing"
 
 	"github.com/skein-dev/skein/agent/object/manifest"
-	"github.com/skein-dev/skein/internal/project/discovery"
 )
 
 const (
@@ -89,9 +88,5 @@ func TestDiscoveryGrantIsChecked(t *testing.T) {
 	if _, err := s.Apply(t.Context(), admin, manifests(t, oldProject+proxyWith()), ApplyOptions{}); err != nil {
 		t.Fatal(err)
 	}
-	s.cfg.Format = func() uint32 { return discovery.Format - 1 }
-	expectApply(t, s, admin, proxyWith(socketGrant), "requires stored format 16")
-
-	s.cfg.Format = nil
 	expectApply(t, s, admin, proxyWith(socketGrant, "skein.dev/discovery.shop: allow"), "the services of shop are listed after the next apply")
 }

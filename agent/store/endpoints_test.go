@@ -93,19 +93,6 @@ func TestGeneratedEndpointSlicesAreReadOnly(t *testing.T) {
 	}
 }
 
-func TestManualEndpointsRequireFormat(t *testing.T) {
-	s := withNetwork(t)
-	s.cfg.Format = func() uint32 { return networking.FormatEndpoints - 1 }
-	for _, text := range []string{
-		"{apiVersion: v1, kind: Endpoints, metadata: {name: db}, subsets: [{addresses: [{ip: 198.51.100.7}]}]}",
-		"{apiVersion: discovery.k8s.io/v1, kind: EndpointSlice, metadata: {name: db-1, labels: {kubernetes.io/service-name: db}}, endpoints: [{addresses: [198.51.100.7]}]}",
-	} {
-		if _, err := s.Apply(t.Context(), admin, manifests(t, text), ApplyOptions{}); err == nil || !strings.Contains(err.Error(), "requires stored format 9") {
-			t.Errorf("Apply(%s) = %v, want a stored format error", text, err)
-		}
-	}
-}
-
 func TestEndpointsWithoutServiceWarning(t *testing.T) {
 	const text = "{apiVersion: v1, kind: Endpoints, metadata: {name: lost}, subsets: [{addresses: [{ip: 198.51.100.7}], ports: [{port: 5432}]}]}\n"
 	for more, want := range map[string]int{"": 1, "---\n{apiVersion: v1, kind: Service, metadata: {name: lost}, spec: {ports: [{port: 5432}]}}\n": 0} {

@@ -28,9 +28,6 @@ func TestExtendedResources(t *testing.T) {
 		c.wantError(node, SubresourceStatus, "must be a whole number")
 	}
 	node.Status.Capacity[license] = resource.MustParse("3")
-	c.cfg.Format = func() uint32 { return 12 }
-	c.wantError(node, SubresourceStatus, "requires stored format 13")
-	c.cfg.Format = nil
 	node = c.write(node, SubresourceStatus).Object.(*corev1.Node)
 	if got := node.Status.Allocatable[license]; got.Value() != 3 || node.Status.Allocatable.Cpu().Value() != 1 {
 		t.Errorf("allocatable = %v, want 3 licenses and 1 cpu", node.Status.Allocatable)

@@ -9,13 +9,12 @@ import (
 
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/manifest"
-	"github.com/skein-dev/skein/agent/object/podspec"
 	"github.com/skein-dev/skein/consensus/state"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
 // withIgnoredFields returns an object of each kind with Pods. Its template has every field that
-// releases before podspec.FormatIgnored dropped.
+// releases before 0.4.0 dropped.
 func withIgnoredFields() map[string]string {
 	const (
 		claim    = `accessModes: [ReadWriteOnce], resources: {requests: {storage: 1Gi}, limits: {storage: 2Gi}}`
@@ -47,7 +46,7 @@ func storedObject(t *testing.T, s *Store, key state.Key) (obj object.Object, bod
 	return obj, string(row.Body)
 }
 
-// An unchanged file adds the ignored fields once all nodes are upgraded. That must neither change
+// An unchanged file adds the ignored fields that an earlier release has dropped. That must neither change
 // the template's hash nor count as a change to an immutable field.
 func TestIgnoredFieldsAcrossUpgrade(t *testing.T) {
 	writers := map[string]func(c *kubeClient, text string) Result{
@@ -73,9 +72,10 @@ func TestIgnoredFieldsAcrossUpgrade(t *testing.T) {
 		for name, write := range writers {
 			t.Run(kind+"/"+name, func(t *testing.T) {
 				c := newKubeClient(t)
-				format := uint32(podspec.FormatIgnored - 1)
-				c.cfg.Format = func() uint32 { return format }
 				key := write(c, text).Key
+				released, _ := storedObject(t, c.Store, key)
+				object.CopyIgnored(released, nil)
+				put(t, c.Store, released, object.Version(released))
 				stored := func() (hash, body string) {
 					obj, _ := storedObject(t, c.Store, key)
 					template, _ := object.PodTemplateOf(obj)
@@ -85,17 +85,8 @@ func TestIgnoredFieldsAcrossUpgrade(t *testing.T) {
 					}
 					return object.TemplateHash(whole), whole.String()
 				}
-				hash, body := stored()
-				for _, value := range []string{"shop", "x-", "owner", "Priority:*5", "PreemptionPolicy:*Never", "2147483648"} {
-					if strings.Contains(body, value) {
-						t.Errorf("an older leader would find %s in the template and replace the Pods", value)
-					}
-				}
-				if r := write(c, text); r.Action != manifest.Unchanged || !strings.Contains(strings.Join(r.Warnings, "\n"), "not stored until all nodes are upgraded") {
-					t.Errorf("during the upgrade: got %s with warnings %q", r.Action, r.Warnings)
-				}
+				hash, _ := stored()
 
-				format = podspec.FormatIgnored
 				if r := write(c, text); r.Action != manifest.Configured {
 					t.Errorf("after the upgrade: got %s, want the fields to be stored", r.Action)
 				}
@@ -110,47 +101,6 @@ func TestIgnoredFieldsAcrossUpgrade(t *testing.T) {
 					t.Errorf("second write after the upgrade: got %s", r.Action)
 				}
 			})
-		}
-	}
-}
-
-// An older leader treats every policy but Retain as Delete.
-func TestRecycleWaitsForUpgrade(t *testing.T) {
-	const text = `{apiVersion: v1, kind: PersistentVolume, metadata: {name: a}, spec: {persistentVolumeReclaimPolicy: Recycle,
-  accessModes: [ReadWriteOnce], capacity: {storage: 1Gi}, hostPath: {path: /mnt/a}}}`
-	for format, want := range map[uint32]corev1.PersistentVolumeReclaimPolicy{podspec.FormatIgnored - 1: "Retain", podspec.FormatIgnored: "Recycle"} {
-		s := newStore()
-		s.cfg.Format = func() uint32 { return format }
-		done, err := s.Apply(t.Context(), admin, manifests(t, text), ApplyOptions{})
-		if err != nil {
-			t.Fatal(err)
-		}
-		if v, _ := storedObject(t, s, done.Results[0].Key); v.(*corev1.PersistentVolume).Spec.PersistentVolumeReclaimPolicy != want {
-			t.Errorf("format %d: got %+v, want the policy %s", format, v, want)
-		}
-	}
-}
-
-func TestFieldsThatOlderBuildsRejectWaitForUpgrade(t *testing.T) {
-	const (
-		pod     = "{apiVersion: v1, kind: Pod, metadata: {name: a}, spec: {containers: [{name: c, image: i, securityContext: {%s}}]}}"
-		service = "{apiVersion: v1, kind: Service, metadata: {name: a}, spec: {ports: [{port: 80}], %s}}"
-	)
-	for text, waits := range map[string]bool{
-		fmt.Sprintf(pod, "seLinuxOptions: {type: spc_t}"):                                         true,
-		fmt.Sprintf(pod, "windowsOptions: {runAsUserName: a}"):                                    true,
-		fmt.Sprintf(pod, "seLinuxOptions: {}"):                                                    false,
-		fmt.Sprintf(service, "loadBalancerIP: 192.0.2.9"):                                         true,
-		fmt.Sprintf(service, "type: LoadBalancer, healthCheckNodePort: 30000"):                    true,
-		fmt.Sprintf(service, "ipFamilyPolicy: PreferDualStack, trafficDistribution: PreferClose"): false,
-	} {
-		for _, format := range []uint32{podspec.FormatIgnored - 1, podspec.FormatIgnored} {
-			s := newStore()
-			s.cfg.Format = func() uint32 { return format }
-			_, err := s.Apply(t.Context(), admin, manifests(t, text), ApplyOptions{})
-			if refused := err != nil && strings.Contains(err.Error(), "requires stored format"); refused != (waits && format < podspec.FormatIgnored) || err != nil && !refused {
-				t.Errorf("format %d: %s: got %v", format, text, err)
-			}
 		}
 	}
 }

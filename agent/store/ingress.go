@@ -53,22 +53,7 @@ func (s *Store) checkIngress(w *write) error {
 	if errs := s.admitIngress(set.resolver, ing); len(errs) > 0 && !m.Lenient {
 		return m.RejectAll(errs)
 	}
-	if _, ok := ing.Annotations[ingress.AnnotationReportErrors]; ok {
-		if err := s.requireFormat(ing, ingress.FormatReportErrors, "the annotation "+ingress.AnnotationReportErrors); err != nil {
-			return err
-		}
-	}
-	// Earlier releases accept auth-url in the other cases, and their routers fail closed.
-	old, _ := set.resolver.Ingress(object.KeyOf(ing))
-	if !m.Lenient && hasAuthURL(set.resolver, ing) && !hasAuthURL(set.resolver, old) {
-		return s.requireFormat(ing, ingress.FormatForwardAuth, "the annotation "+ingress.AnnotationAuthURL)
-	}
 	return nil
-}
-
-// hasAuthURL reports whether the router serves ing, which may be nil, with forward authentication.
-func hasAuthURL(r *sites.Resolver, ing *networkingv1.Ingress) bool {
-	return ing != nil && strings.TrimSpace(ing.Annotations[ingress.AnnotationAuthURL]) != "" && r.Accepts(ing)
 }
 
 // admitIngress records the host claims of an Ingress, and returns the errors for which

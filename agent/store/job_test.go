@@ -13,14 +13,14 @@ import (
 	logv1 "github.com/skein-dev/skein/proto/log/v1"
 )
 
-const migrate = "{apiVersion: batch/v1, kind: Job, metadata: {name: migrate}, spec: {ttlSecondsAfterFinished: 100, template: {spec: {restartPolicy: Never, containers: [{name: c, image: i}]}}}}"
+const migrateJob = "{apiVersion: batch/v1, kind: Job, metadata: {name: migrate}, spec: {ttlSecondsAfterFinished: 100, template: {spec: {restartPolicy: Never, containers: [{name: c, image: i}]}}}}"
 
 // If the file is applied every two minutes, the Job has expired in between and the migration runs
 // each time, so apply must warn.
 func TestExpiredJobRerunWarning(t *testing.T) {
 	s := newStore()
 	by := Writer{Name: "anna", Can: Unrestricted}
-	first, err := s.Apply(t.Context(), by, manifests(t, migrate), ApplyOptions{})
+	first, err := s.Apply(t.Context(), by, manifests(t, migrateJob), ApplyOptions{})
 	if err != nil || len(first.Results[0].Warnings) > 0 {
 		t.Fatalf("first Apply() = %v, %v; want no warnings and no error", first, err)
 	}
@@ -41,7 +41,7 @@ func TestExpiredJobRerunWarning(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	again, err := s.Apply(t.Context(), by, manifests(t, migrate), ApplyOptions{})
+	again, err := s.Apply(t.Context(), by, manifests(t, migrateJob), ApplyOptions{})
 	if err != nil {
 		t.Fatal(err)
 	}

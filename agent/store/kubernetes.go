@@ -12,7 +12,6 @@ import (
 	"github.com/skein-dev/skein/agent/object/apps"
 	"github.com/skein-dev/skein/agent/object/core"
 	"github.com/skein-dev/skein/agent/object/manifest"
-	"github.com/skein-dev/skein/agent/object/schema"
 	"github.com/skein-dev/skein/consensus/state"
 	logv1 "github.com/skein-dev/skein/proto/log/v1"
 )
@@ -36,7 +35,7 @@ func (*Store) markKubernetesDefaults(w *write) error {
 // markRolloutSource records whether a workload's template was last written through the Kubernetes
 // API; see [apps.FollowsKubernetes]. Other changes, such as scaling, leave the record as it is.
 func (s *Store) markRolloutSource(w *write) error {
-	if w.kind.Pods.RollOut != object.Yes || s.format() < apps.FormatKubernetesRollout {
+	if w.kind.Pods.RollOut != object.Yes {
 		return nil
 	}
 	if w.old != nil && object.SameTemplate(w.old, w.next) {
@@ -52,23 +51,6 @@ func (s *Store) markRolloutSource(w *write) error {
 	}
 	w.next.SetAnnotations(annotations)
 	return nil
-}
-
-// checkOwnerFormat rejects new owner references while a node may run an older build, whose garbage
-// collector would misread them.
-func (s *Store) checkOwnerFormat(w *write) error {
-	owners := w.next.GetOwnerReferences()
-	if len(owners) == 0 || s.format() >= object.FormatFinalizers {
-		return nil
-	}
-	if w.before != nil {
-		old, err := object.DecodeAny(w.before)
-		if err != nil || schema.SameJSON(old.GetOwnerReferences(), owners) {
-			return err
-		}
-	}
-	return errorf(Refused, "upgrade all nodes and try again", "metadata.ownerReferences in %s requires stored format %d, but the cluster is at format %d%s",
-		object.KeyOf(w.next), object.FormatFinalizers, s.cfg.Format(), nothingChanged)
 }
 
 // reportMissingAccount warns about a new workload whose ServiceAccount does not exist, and returns

@@ -49,7 +49,7 @@ func (a *serviceIPs) portOwner(key, self string, svc *corev1.Service) string {
 // whether the Service must wait. A Service that is already reachable from outside the cluster never
 // waits, because an update must not take it offline.
 func (a *serviceIPs) awaitPorts(svc *corev1.Service, self string) bool {
-	if !a.canAwaitPorts || networking.ComposePorts(svc) || len(svc.Status.LoadBalancer.Ingress) > 0 || networking.Translated(svc) {
+	if networking.ComposePorts(svc) || len(svc.Status.LoadBalancer.Ingress) > 0 || networking.Translated(svc) {
 		return false
 	}
 	reason := ""

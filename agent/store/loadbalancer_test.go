@@ -123,11 +123,6 @@ func TestLoadBalancerWaitsForPort(t *testing.T) {
 	if err == nil || !strings.Contains(err.Error(), "port 80/TCP is not available on the nodes: service default/web uses it") || !strings.Contains(errorHint(err), "create an AddressPool so that each Service gets its own address") {
 		t.Errorf("reachable Service: got %v (%s), want a port conflict", err, errorHint(err))
 	}
-
-	s.cfg.Format = func() uint32 { return networking.FormatPortWait - 1 }
-	if _, err = s.Apply(t.Context(), admin, manifests(t, named("fifth", "80")), ApplyOptions{}); err == nil {
-		t.Error("the Service waits, although an older node would open the port for it")
-	}
 }
 
 // Compose users expect a port conflict to fail as it does in Docker. They cannot set the fields of

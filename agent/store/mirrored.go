@@ -21,7 +21,7 @@ const sizeField = "spec.resources.requests.storage"
 // if name selects another class, or if a stored class takes precedence.
 func (s *Store) builtinStorageClass(name string) []*state.Row {
 	_, stored := s.state().Get(state.Key{Kind: object.KindStorageClass, Name: storage.ClassMirrored})
-	if stored || name != "" && name != storage.ClassMirrored || s.format() < storage.FormatMirrored {
+	if stored || name != "" && name != storage.ClassMirrored {
 		return nil
 	}
 	class := &storagev1.StorageClass{Provisioner: storage.MirroredProvisioner, AllowVolumeExpansion: new(true)}
@@ -35,7 +35,7 @@ func (s *Store) builtinStorageClass(name string) []*state.Row {
 	return []*state.Row{state.RowOf(encoded)}
 }
 
-// checkMirrored rejects a new claim, claim template or class if the cluster cannot provide the
+// checkMirrored rejects a new claim or claim template if the cluster cannot provide the
 // mirrored volume that it requests. Existing objects may predate the built-in class.
 func (s *Store) checkMirrored(w *write) error {
 	if w.before != nil {
@@ -44,10 +44,6 @@ func (s *Store) checkMirrored(w *write) error {
 	subject := describeKey(object.KeyOf(w.next))
 	var claims []corev1.PersistentVolumeClaim
 	switch o := w.next.(type) {
-	case *storagev1.StorageClass:
-		if o.Provisioner == storage.MirroredProvisioner {
-			return withField("provisioner", s.checkMirrorFormat(subject))
-		}
 	case *corev1.PersistentVolumeClaim:
 		claims = append(claims, *o)
 	case *appsv1.StatefulSet:
@@ -68,7 +64,6 @@ func (s *Store) checkMirrored(w *write) error {
 	if err != nil {
 		return err
 	}
-	inventory.NoMirrors = false
 	for i := range claims {
 		c := &claims[i]
 		prefix := ""
@@ -81,23 +76,11 @@ func (s *Store) checkMirrored(w *write) error {
 		if w.kind.Name == object.KindStatefulSet {
 			prefix = fmt.Sprintf("spec.volumeClaimTemplates[%d].", i)
 		}
-		if err := s.checkMirrorFormat(subject); err != nil {
-			return withField(prefix+"spec.storageClassName", err)
-		}
 		if err := checkMirrorSize(subject, c); err != nil {
 			return withField(prefix+sizeField, err)
 		}
 	}
 	return nil
-}
-
-func (s *Store) checkMirrorFormat(subject string) error {
-	if s.format() >= storage.FormatMirrored {
-		return nil
-	}
-	return errorf(Refused, `upgrade all nodes, and try again; "skein get nodes -o wide" shows their versions`,
-		"%s: mirrored volumes require stored format %d, but the cluster is at format %d because a node is down or runs an older version%s",
-		subject, storage.FormatMirrored, s.format(), nothingChanged)
 }
 
 func checkMirrorSize(subject string, c *corev1.PersistentVolumeClaim) error {

@@ -55,16 +55,13 @@ func TestMirroredAdmission(t *testing.T) {
 	sized := func(text, size string) string { return strings.Replace(text, "1Gi", size, 1) }
 	for name, tt := range map[string]struct {
 		text, want string
-		old, alone bool
+		alone      bool
 		rejected   bool
 	}{
 		"claim":                  {text: mirroredClaim},
 		"smallest claim":         {text: sized(mirroredClaim, "16Mi")},
 		"class":                  {text: defaultClass},
-		"claim on old cluster":   {text: mirroredClaim, old: true, rejected: true, want: "require stored format 13"},
-		"set on old cluster":     {text: mirroredSet, old: true, rejected: true, want: "require stored format 13"},
-		"class on old cluster":   {text: defaultClass, old: true, rejected: true, want: "require stored format 13"},
-		"own class":              {text: sized(mirroredClaim, "1Mi") + ownClass, old: true},
+		"own class":              {text: sized(mirroredClaim, "1Mi") + ownClass},
 		"too small":              {text: sized(mirroredClaim, "15Mi"), rejected: true, want: "too small"},
 		"too small, by default":  {text: sized(dataClaim, "1Mi") + defaultClass, rejected: true, want: "too small"},
 		"too small, in template": {text: sized(mirroredSet, "1Mi"), rejected: true, want: "too small"},
@@ -75,9 +72,6 @@ func TestMirroredAdmission(t *testing.T) {
 		s := storeWithDisks(t, "9Gi", "9Gi", "9Gi")
 		if tt.alone {
 			s = storeWithDisks(t, "9Gi")
-		}
-		if tt.old {
-			s.cfg.Format = func() uint32 { return storage.FormatMirrored - 1 }
 		}
 		got := applyText(t, s, tt.text)
 		if !strings.Contains(got, tt.want) || tt.want == "" && got != "" || strings.HasPrefix(got, "error: ") != tt.rejected {

@@ -15,7 +15,7 @@ import (
 // skein's own API; see markKubernetesDefaults. Existing Deployments are left alone, because one
 // that changes how it reads its configuration replaces its Pods.
 func (s *Store) defaultLiveConfig(w *write) error {
-	if w.before != nil || w.next.GetAnnotations()[object.AnnotationConfig] != "" || s.format() < core.FormatKubernetesAPI {
+	if w.before != nil || w.next.GetAnnotations()[object.AnnotationConfig] != "" {
 		return nil
 	}
 	template, _ := object.PodTemplateOf(w.next)

@@ -196,23 +196,6 @@ func TestReleasedManagersAreConverted(t *testing.T) {
 	}
 }
 
-func TestApplyInMixedCluster(t *testing.T) {
-	t.Parallel()
-	o := sharedObject{t, newStore()}
-	format := uint32(object.FormatAppliedBy - 1)
-	o.s.cfg.Format = func() uint32 { return format }
-	o.must(o.apply("anna", sharedDeployment, ApplyOptions{}))
-	o.must(o.apply("ben", sharedWith("web:1", "web:2"), ApplyOptions{}))
-	if _, ok := o.get().Annotations[object.AnnotationAppliedBy]; ok || !cmp.Equal(o.managers(), []string{"Apply ben (skein apply)"}) {
-		t.Errorf("got annotations %v and managers %v, want the form of earlier releases", o.get().Annotations, o.managers())
-	}
-	format++
-	o.must(o.apply("anna", sharedDeployment, ApplyOptions{}))
-	if got := o.managers(); !cmp.Equal(got, []string{"Apply skein"}) {
-		t.Errorf("got managers %v after the upgrade, want only skein", got)
-	}
-}
-
 func TestApplyMergesFinalizers(t *testing.T) {
 	t.Parallel()
 	o := newSharedObject(t)

@@ -63,8 +63,6 @@ var mutations = []step{
 		return s.setLimits(w.next, w.batch.manifests)
 	}},
 	{kinds(object.KindPod), (*Store).admitRuntimeClass},
-	{kinds(object.KindResourceQuota), (*Store).dropExtendedLimits},
-	{kinds(object.KindPersistentVolumeClaim), (*Store).dropThinSettings},
 	{kinds(object.KindIngress), (*Store).checkIngress},
 	{withPods, func(_ *Store, w *write) error { return checkSize(w.next, w.before) }},
 	{kinds(object.KindEndpoints, object.KindEndpointSlice), func(s *Store, w *write) error { return s.checkManualEndpoints(w.next, w.before) }},
@@ -79,7 +77,6 @@ var validations = []step{
 		return s.checkNamespace(w.Key.Namespace, w.batch.given)
 	}},
 	{anyKind, func(s *Store, w *write) error { return s.checkFormat(w.next) }},
-	{anyKind, (*Store).checkOwnerFormat},
 	{kinds(object.KindService, object.KindAddressPool, object.KindEndpoints, object.KindEndpointSlice), (*Store).checkRanges},
 	{anyKind, (*Store).checkWriter},
 	{kinds(object.KindAddressPool), (*Store).checkProvider},
@@ -107,7 +104,7 @@ var validations = []step{
 	{kinds(object.KindConfigMap, object.KindSecret), func(s *Store, w *write) error { return s.CheckNotRevisionCopy(w.before) }},
 	{kinds(object.KindPersistentVolumeClaim), func(s *Store, w *write) error { return s.checkGrowth(w.next, w.before) }},
 	{kinds(object.KindPersistentVolumeClaim), (*Store).checkSoleUser},
-	{kinds(object.KindPersistentVolumeClaim, object.KindStatefulSet, object.KindStorageClass), policy((*Store).checkMirrored)},
+	{kinds(object.KindPersistentVolumeClaim, object.KindStatefulSet), policy((*Store).checkMirrored)},
 }
 
 // assignments fill in the values that only the cluster may choose.

@@ -21,7 +21,7 @@ import (
 // ApplyAccount completes a new Pod from its ServiceAccount. A Pod without imagePullSecrets gets
 // those of the account. For a Pod without automountServiceAccountToken, ApplyAccount decides whether
 // it gets a token. Both are final: later changes never alter a running Pod. workload is the object
-// that the Pod is created for. The cluster must be at [podspec.FormatDefaultToken].
+// that the Pod is created for.
 func ApplyAccount(st *state.Store, z *authz.Authorizer, pod *corev1.Pod, workload metav1.Object) {
 	applyAccount(st, z, pod, workload, nil)
 }
@@ -99,7 +99,7 @@ func bindsAccount(obj object.Object, account state.Key) bool {
 // applyPodAccount is the step that calls ApplyAccount for Pods that users create.
 func (s *Store) applyPodAccount(w *write) error {
 	pod, ok := w.next.(*corev1.Pod)
-	if ok && w.before == nil && (s.format() >= podspec.FormatDefaultToken) {
+	if ok && w.before == nil {
 		applyAccount(s.state(), s.authorizer, pod, pod, w.batch.given)
 	}
 	return nil

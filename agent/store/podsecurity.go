@@ -43,10 +43,6 @@ func (s *Store) namespaceAfter(by Writer, name string, set []manifest.Manifest) 
 	return ns, nil
 }
 
-func (s *Store) enforcesPodSecurity() bool {
-	return s.format() >= podsecurity.FormatEnforced
-}
-
 // setLabelActive decides whether the enforce label of next is in effect. old may be nil.
 func (s *Store) setLabelActive(by Writer, next, old *corev1.Namespace) {
 	unchanged := old != nil && old.Labels[podsecurity.LabelEnforce] == next.Labels[podsecurity.LabelEnforce]
@@ -58,7 +54,7 @@ func (s *Store) setLabelActive(by Writer, next, old *corev1.Namespace) {
 		podsecurity.SetActive(next, true)
 		active = !podsecurity.GrantsHostAccess(next) || by.can(changePodPolicy(next.Name)) == nil
 	}
-	podsecurity.SetActive(next, active && s.enforcesPodSecurity())
+	podsecurity.SetActive(next, active)
 }
 
 // admitNamespace requires a separate permission to change the host access that a namespace grants,
@@ -191,10 +187,6 @@ func (s *Store) InactivePodSecurity() (out []*corev1.Namespace) {
 func (s *Store) ActivatePodSecurity(ctx context.Context, by Writer, key state.Key) (Result, error) {
 	name := key.Name
 	key = state.Key{Kind: object.KindNamespace, Name: name}
-	if !s.enforcesPodSecurity() {
-		return Result{}, errorf(Refused, `upgrade all nodes (run "skein get nodes -o wide" to see their versions)`,
-			"Pod Security labels cannot be activated while a node is down or runs an older version%s", nothingChanged)
-	}
 	if err := by.can(changePodPolicy(name)); err != nil {
 		return Result{}, err
 	}
@@ -233,9 +225,6 @@ func (s *Store) warnPodSecurityLabels(set *changeSet, i int) (warnings []string,
 	}
 	if podsecurity.AwaitsActivation(ns) {
 		warning := prefix + "the label " + podsecurity.LabelEnforce + " is inactive and does not " + podsecurity.Effect(ns) + "; "
-		if !s.enforcesPodSecurity() {
-			warning += "after all nodes are upgraded, "
-		}
 		return append(warnings, warning+"an administrator can activate it with: skein auth activate namespace/"+ns.Name), nil
 	}
 	row, _ := s.state().Get(object.KeyOf(ns))

@@ -110,20 +110,13 @@ func TestOldPodSecurityLabelsOnlyWarn(t *testing.T) {
 		"restricted": {"", "warning: pod/a would violate", "violates"},
 		"privileged": {hostAccess, "does not allow", ""},
 	} {
-		for _, origin := range []string{"upgrade", "mixed releases", "snapshot"} {
+		for _, origin := range []string{"upgrade", "snapshot"} {
 			t.Run(level+"/"+origin, func(t *testing.T) {
 				s := newStore()
 				old := &corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: "ops", UID: "ops", Labels: map[string]string{podsecurity.LabelEnforce: level}}}
 				switch origin {
 				case "upgrade":
 					put(t, s, old, 0)
-				case "mixed releases":
-					s.cfg.Format = func() uint32 { return podsecurity.FormatEnforced - 1 }
-					wantApply(t, s, admin, opsWith("enforce: "+level), "after all nodes are upgraded")
-					if _, err := s.ActivatePodSecurity(t.Context(), admin, opsKey); err == nil {
-						t.Error("ActivatePodSecurity() succeeded before the upgrade was complete")
-					}
-					s.cfg.Format = nil
 				case "snapshot":
 					source := newStore()
 					put(t, source, old, 0)

@@ -55,11 +55,6 @@ type CopyResult struct {
 // record, its isolation and, if necessary, its namespace. The caller authorizes the use of both
 // projects, and SetCopy the creation of the namespace.
 func (s *Store) SetCopy(ctx context.Context, by Writer, settings CopySettings) (record *cluster.ProjectCopy, result CopyResult, err error) {
-	if s.format() < cluster.FormatProjectCopy {
-		return nil, result, errorf(Refused, `upgrade every node first; "skein get nodes -o wide" shows their versions`,
-			"a node runs an older version that does not support copies of projects%s", nothingChanged)
-	}
-
 	if _, exists := s.state().Get(namespaceKey(settings.Project)); !exists {
 		record, err = s.createCopy(ctx, by, &settings)
 		if record != nil || err != nil {

@@ -24,8 +24,6 @@ func (s *Store) delegateCopy(ns *corev1.Namespace, record *cluster.ProjectCopy) 
 	row, exists := s.state().Get(namespaceKey(record.Source))
 	_, sourceIsCopy := s.state().Get(object.ProjectCopyKey(record.Source))
 	switch {
-	case s.format() < cluster.FormatPreviewAccess:
-		return refuse("a node runs an older version")
 	case !exists:
 		return refuse("the project does not exist")
 	case sourceIsCopy: // the data would escape that copy's isolation and expiry

@@ -93,7 +93,7 @@ func (s *Store) IsolateCopy(ctx context.Context, c RestoredCopy) error {
 // never sets an expiry, because a backup must not be able to delete anything.
 func (s *Store) restoreCopy(w *write, saved *manifest.Saved) error {
 	ns, ok := w.next.(*corev1.Namespace)
-	if !ok || ns.DeletionTimestamp != nil || s.format() < cluster.FormatProjectCopy {
+	if !ok || ns.DeletionTimestamp != nil {
 		return nil
 	}
 

@@ -12,11 +12,6 @@ import (
 	logv1 "github.com/skein-dev/skein/proto/log/v1"
 )
 
-// SupportsPropagation reports whether all nodes support foreground and orphan deletion.
-func (s *Store) SupportsPropagation() bool {
-	return s.format() >= object.FormatFinalizers
-}
-
 // setPropagation returns the write that gives an object the finalizer of a propagation policy, on
 // which the garbage collector acts. It returns nil if the object needs no change.
 func (s *Store) setPropagation(row *state.Row, policy metav1.DeletionPropagation) (*logv1.Op, error) {
@@ -36,9 +31,6 @@ func (s *Store) setPropagation(row *state.Row, policy metav1.DeletionPropagation
 	}
 	if finalizer == "" && !object.HasFinalizers(row) || row.Key.Kind == object.KindEvent {
 		return nil, nil
-	}
-	if !s.SupportsPropagation() {
-		return nil, errorf(Refused, "upgrade all nodes first", "foreground and orphan deletion are not available until the cluster's upgrade is complete; nothing was changed")
 	}
 	isPolicy := func(f string) bool {
 		return f == metav1.FinalizerOrphanDependents || f == metav1.FinalizerDeleteDependents

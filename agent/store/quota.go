@@ -13,7 +13,6 @@ import (
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/kind"
 	"github.com/skein-dev/skein/agent/object/manifest"
-	"github.com/skein-dev/skein/agent/object/podspec"
 	"github.com/skein-dev/skein/agent/object/quota"
 	"github.com/skein-dev/skein/consensus/state"
 	logv1 "github.com/skein-dev/skein/proto/log/v1"
@@ -191,17 +190,6 @@ func checkCounts(store *state.Store, q *corev1.ResourceQuota, ops []*logv1.Op, k
 		}
 	}
 	return grows, nil
-}
-
-// dropExtendedLimits keeps a manifest with limits on extended resources working during an upgrade.
-func (s *Store) dropExtendedLimits(w *write) error {
-	if s.format() >= podspec.FormatExtended {
-		return nil
-	}
-	for _, name := range quota.DropExtendedLimits(w.next.(*corev1.ResourceQuota)) {
-		w.result.Warnings = append(w.result.Warnings, fmt.Sprintf("resourcequota/%s: %s is ignored until every node is upgraded", w.Key.Name, name))
-	}
-	return nil
 }
 
 // warnBlockedPods warns if an object's Pods cannot start in the namespace's current state: they

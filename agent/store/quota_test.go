@@ -146,20 +146,6 @@ func TestIgnoredQuotaEntryWarning(t *testing.T) {
 	}
 }
 
-func TestExtendedLimitIsDroppedDuringUpgrade(t *testing.T) {
-	for format, want := range map[uint32]int{12: 1, 13: 2} {
-		s := newStore()
-		s.cfg.Format = func() uint32 { return format }
-		done, err := s.Apply(t.Context(), admin, manifests(t, quotaManifest("pods: 1, requests.nvidia.com/gpu: 2")), ApplyOptions{})
-		if err != nil {
-			t.Fatal(err)
-		}
-		if hard, warnings := done.Objects[0].(*corev1.ResourceQuota).Spec.Hard, done.Results[0].Warnings; len(hard) != want || len(warnings) != 2-want {
-			t.Errorf("format %d: stored %v with the warnings %q; want %d limits, and a warning for a dropped one", format, hard, warnings, want)
-		}
-	}
-}
-
 func podManifest(name, spec string) string {
 	return "{apiVersion: v1, kind: Pod, metadata: {name: " + name + "}, spec: {containers: [{name: c, image: i}], " + spec + "}}"
 }

@@ -19,10 +19,6 @@ import (
 // Authorizer returns an authorizer for the store's roles and bindings.
 func (s *Store) Authorizer() *authz.Authorizer { return s.authorizer }
 
-func (s *Store) enforcesBindings() bool {
-	return s.format() >= rbac.FormatEnforced
-}
-
 // checkNotBuiltinRole rejects changing a built-in role or binding.
 func checkNotBuiltinRole(key state.Key) error {
 	if !authz.IsBuiltin(key) {
@@ -64,9 +60,6 @@ func (s *Store) admitRBAC(by Writer, obj object.Object, before *state.Row, set [
 	}
 	if !by.exempt(ruleActivation) { // a restored binding keeps the state that it was saved with
 		rbac.SetActive(obj, old == nil || rbac.IsActive(old))
-	}
-	if !s.enforcesBindings() {
-		rbac.SetActive(obj, false)
 	}
 	next, _ := authz.BindingOf(obj)
 	if previous, ok := authz.BindingOf(old); ok && reflect.DeepEqual(previous, next) {
@@ -138,10 +131,6 @@ func checkEscalation(by Writer, key state.Key, override authz.Attributes, rules 
 // ActivateBinding makes a binding that an earlier release stored take effect. The action is
 // manifest.Configured if the binding was inactive.
 func (s *Store) ActivateBinding(ctx context.Context, by Writer, key state.Key) (Result, error) {
-	if !s.enforcesBindings() {
-		return Result{}, errorf(Refused, `upgrade all nodes (run "skein get nodes -o wide" to see their versions)`,
-			"bindings cannot be activated while a node is down or runs an older version%s", nothingChanged)
-	}
 	return s.Change(ctx, by.From(FromActivation), Options{}, Change{Key: key, MustExist: true, Edit: func(live object.Object) (object.Object, error) {
 		b, ok := authz.BindingOf(live)
 		if !ok {
@@ -161,9 +150,6 @@ func (s *Store) warnInactiveBinding(set *changeSet, i int) ([]string, error) {
 		return nil, nil
 	}
 	warning := singular(b.Key) + "/" + b.Key.Name + " is inactive and grants nothing; "
-	if !s.enforcesBindings() {
-		warning += "after all nodes are upgraded, "
-	}
 	return []string{warning + "an administrator can activate it with: skein auth activate " + singular(b.Key) + "/" + b.Key.Name + namespaceFlag(b.Key.Namespace)}, nil
 }
 

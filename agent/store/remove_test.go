@@ -31,7 +31,6 @@ func TestRemoveOptions(t *testing.T) {
 		opt                DeleteOptions
 		expect             uint64
 		dry                bool
-		format             uint32
 		fails, gone, stays bool
 	}{
 		"plain":          {gone: true},
@@ -41,13 +40,9 @@ func TestRemoveOptions(t *testing.T) {
 		"dry run":        {dry: true, gone: true, stays: true},
 		"foreground":     {opt: DeleteOptions{Propagation: metav1.DeletePropagationForeground}, stays: true},
 		"unknown policy": {opt: DeleteOptions{Propagation: "Sideways"}, fails: true, stays: true},
-		"during upgrade": {opt: DeleteOptions{Propagation: metav1.DeletePropagationOrphan}, format: 11, fails: true, stays: true},
 	} {
 		t.Run(name, func(t *testing.T) {
 			s := newStore()
-			if tt.format != 0 {
-				s.cfg.Format = func() uint32 { return tt.format }
-			}
 			key := putObject(t, s, &corev1.ConfigMap{ObjectMeta: metav1.ObjectMeta{Name: "c", Namespace: DefaultNamespace, UID: "c"}})
 			got, err := s.Change(t.Context(), admin, Options{DryRun: tt.dry}, Change{Key: key, Expect: tt.expect, Delete: &tt.opt})
 			_, stays := s.state().Get(key)

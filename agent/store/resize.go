@@ -34,13 +34,10 @@ func (s *Store) commitResize(ctx context.Context, set *changeSet) (done bool, er
 	return done, err
 }
 
-// checkResize rejects a resize that a node might ignore, or that violates a LimitRange.
+// checkResize rejects a resize that violates a LimitRange.
 func (s *Store) checkResize(w *write) error {
 	if !w.resizes() {
 		return nil
-	}
-	if err := s.requireFormat(w.next, podspec.FormatResize, "a resize"); err != nil {
-		return err
 	}
 	return s.checkLimits(w.next, nil, nil) // like a new Pod
 }

@@ -2,7 +2,6 @@ package store
 
 import (
 	"github.com/skein-dev/skein/agent/object"
-	"github.com/skein-dev/skein/agent/object/release"
 	"github.com/skein-dev/skein/agent/object/storage"
 )
 
@@ -12,7 +11,7 @@ import (
 // Only an automatic volume without a size limit qualifies. A backup can be read only once, so its files
 // must be certain to fit. The Pods of other mirrored volumes also must not start without a mirror.
 func (s *Store) RestoredDeviceSize(r Restore, v RestoredVolume) (int64, error) {
-	if s.format() < release.RunFormat || !s.knowsClaim(r.Namespace, &v) {
+	if !s.knowsClaim(r.Namespace, &v) {
 		return 0, nil
 	}
 

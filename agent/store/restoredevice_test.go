@@ -10,7 +10,6 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/skein-dev/skein/agent/object"
-	"github.com/skein-dev/skein/agent/object/release"
 	"github.com/skein-dev/skein/agent/object/storage"
 )
 
@@ -18,25 +17,20 @@ func TestOnlyAutomaticVolumesAreRestoredIntoImages(t *testing.T) {
 	t.Parallel()
 	const disk = 100 << 30
 	for name, tt := range map[string]struct {
-		saved     object.SavedKind
-		support   storage.NodeSupport
-		twoNodes  bool
-		oldFormat bool
-		want      int64
+		saved    object.SavedKind
+		support  storage.NodeSupport
+		twoNodes bool
+		want     int64
 	}{
-		"automatic":         {saved: object.SavedAutomatic, want: disk},
-		"directory":         {saved: object.SavedDirectory},
-		"thin":              {saved: object.SavedThin},
-		"quotas":            {saved: object.SavedAutomatic, support: storage.NodeSupport{Quotas: true}},
-		"no mirrors":        {saved: object.SavedAutomatic, support: storage.NodeSupport{NoMirrors: true}},
-		"two nodes":         {saved: object.SavedAutomatic, twoNodes: true},
-		"during an upgrade": {saved: object.SavedAutomatic, oldFormat: true},
+		"automatic":  {saved: object.SavedAutomatic, want: disk},
+		"directory":  {saved: object.SavedDirectory},
+		"thin":       {saved: object.SavedThin},
+		"quotas":     {saved: object.SavedAutomatic, support: storage.NodeSupport{Quotas: true}},
+		"no mirrors": {saved: object.SavedAutomatic, support: storage.NodeSupport{NoMirrors: true}},
+		"two nodes":  {saved: object.SavedAutomatic, twoNodes: true},
 	} {
 		t.Run(name, func(t *testing.T) {
 			s := newStore()
-			if tt.oldFormat {
-				s.cfg.Format = func() uint32 { return release.RunFormat - 1 }
-			}
 
 			names := []string{"n1"}
 			if tt.twoNodes {

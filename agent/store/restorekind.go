@@ -26,18 +26,6 @@ func (s *Store) restoredKind(inventory *storage.Inventory, claim *corev1.Persist
 	if v.Thin && kind == object.SavedReserved {
 		kind = object.SavedThin
 	}
-	if s.format() < storage.FormatThin {
-		switch kind {
-		case object.SavedAutomatic:
-			kind = object.SavedDirectory // the data may exceed the claim's size
-		case object.SavedThin:
-			kind = object.SavedReserved
-		default:
-		}
-	}
-	if kind != object.SavedDirectory && s.format() < storage.FormatMirrored {
-		return "", errorf(Refused, "upgrade every node first", "persistentvolumeclaim %q needs a mirrored volume, which some nodes do not support; nothing was changed", claim.Name)
-	}
 	return kind, nil
 }
 

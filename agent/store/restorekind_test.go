@@ -50,25 +50,22 @@ func TestKindOfRestoredVolume(t *testing.T) {
 		class      string           // of the existing claim, if any
 		thinClaim  bool             // that claim has the annotation
 		replaced   object.SavedKind // its volume, if any
-		oldFormat  bool
 		want       object.SavedKind
 	}{
-		"automatic volume":                 {savedClass: "auto", saved: automatic, want: automatic},
-		"converted directory":              {savedClass: "plain", saved: automatic, want: automatic},
-		"converted back and forth":         {savedClass: "mirrored", saved: automatic, want: automatic},
-		"thin volume":                      {savedClass: "mirrored", saved: thin, want: thin},
-		"reserved volume":                  {savedClass: "mirrored", saved: reserved, want: reserved},
-		"directory":                        {savedClass: "plain", saved: directory, want: directory},
-		"into an automatic claim":          {savedClass: "mirrored", saved: reserved, class: "auto", want: automatic},
-		"into a claim that reserves":       {savedClass: "auto", saved: automatic, class: "mirrored", want: reserved},
-		"into a thin claim":                {savedClass: "plain", saved: directory, class: "mirrored", thinClaim: true, want: thin},
-		"directory of an automatic class":  {savedClass: "auto", saved: directory, class: "plain", want: directory},
-		"replaces an automatic volume":     {savedClass: "mirrored", saved: reserved, class: "plain", replaced: automatic, want: automatic},
-		"replaces a thin volume":           {savedClass: "auto", saved: automatic, class: "mirrored", replaced: thin, want: thin},
-		"replaces a reserved volume":       {savedClass: "auto", saved: automatic, class: "auto", replaced: reserved, want: reserved},
-		"replaces a directory":             {savedClass: "auto", saved: automatic, class: "auto", replaced: directory, want: directory},
-		"automatic volume before upgrades": {savedClass: "plain", saved: automatic, oldFormat: true, want: directory},
-		"thin volume before upgrades":      {savedClass: "mirrored", saved: thin, oldFormat: true, want: reserved},
+		"automatic volume":                {savedClass: "auto", saved: automatic, want: automatic},
+		"converted directory":             {savedClass: "plain", saved: automatic, want: automatic},
+		"converted back and forth":        {savedClass: "mirrored", saved: automatic, want: automatic},
+		"thin volume":                     {savedClass: "mirrored", saved: thin, want: thin},
+		"reserved volume":                 {savedClass: "mirrored", saved: reserved, want: reserved},
+		"directory":                       {savedClass: "plain", saved: directory, want: directory},
+		"into an automatic claim":         {savedClass: "mirrored", saved: reserved, class: "auto", want: automatic},
+		"into a claim that reserves":      {savedClass: "auto", saved: automatic, class: "mirrored", want: reserved},
+		"into a thin claim":               {savedClass: "plain", saved: directory, class: "mirrored", thinClaim: true, want: thin},
+		"directory of an automatic class": {savedClass: "auto", saved: directory, class: "plain", want: directory},
+		"replaces an automatic volume":    {savedClass: "mirrored", saved: reserved, class: "plain", replaced: automatic, want: automatic},
+		"replaces a thin volume":          {savedClass: "auto", saved: automatic, class: "mirrored", replaced: thin, want: thin},
+		"replaces a reserved volume":      {savedClass: "auto", saved: automatic, class: "auto", replaced: reserved, want: reserved},
+		"replaces a directory":            {savedClass: "auto", saved: automatic, class: "auto", replaced: directory, want: directory},
 	} {
 		t.Run(name, func(t *testing.T) {
 			s := newStore()
@@ -76,9 +73,6 @@ func TestKindOfRestoredVolume(t *testing.T) {
 			class.ObjectMeta = metav1.ObjectMeta{Name: "auto", UID: "a", Annotations: map[string]string{storage.AnnotationAutomatic: "true"}}
 			object.Default(class)
 			put(t, s, class, 0)
-			if tt.oldFormat {
-				s.cfg.Format = func() uint32 { return storage.FormatThin - 1 }
-			}
 
 			if tt.class != "" {
 				claim := claimInClass(tt.class)

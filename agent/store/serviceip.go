@@ -17,18 +17,17 @@ import (
 
 // serviceIPs allocates Service addresses and node ports. Store.allocation guards it.
 type serviceIPs struct {
-	allocated     allocations
-	pending       map[string]string     // allocations of the current transaction; nil outside of one
-	leaving       []string              // ownerName of each Service that the transaction deletes; their allocations are free
-	released      map[string]string     // ports that the transaction releases, with their previous owners
-	hostPorts     map[string]string     // host ports of Pods, loaded on first use in each transaction
-	applied       []*object.AddressPool // pools that the transaction writes
-	routerYields  bool                  // the transaction gives the router a pool address, or restores all of its Ingresses
-	behindRouter  map[state.Key]bool    // restored Services that were waiting for the router's port
-	store         func() *state.Store
-	now           func() time.Time
-	ranges        networking.Ranges
-	canAwaitPorts bool // all nodes support Services that wait for a port
+	allocated    allocations
+	pending      map[string]string     // allocations of the current transaction; nil outside of one
+	leaving      []string              // ownerName of each Service that the transaction deletes; their allocations are free
+	released     map[string]string     // ports that the transaction releases, with their previous owners
+	hostPorts    map[string]string     // host ports of Pods, loaded on first use in each transaction
+	applied      []*object.AddressPool // pools that the transaction writes
+	routerYields bool                  // the transaction gives the router a pool address, or restores all of its Ingresses
+	behindRouter map[state.Key]bool    // restored Services that were waiting for the router's port
+	store        func() *state.Store
+	now          func() time.Time
+	ranges       networking.Ranges
 }
 
 // beginAllocations prepares the allocator for one attempt to commit a set.
@@ -46,7 +45,6 @@ func (s *Store) beginAllocations(ctx context.Context, set *changeSet) error {
 	a.ranges = s.cfg.Ranges
 	a.applied = poolsIn(set.given)
 	a.routerYields = s.movesRouter(set.manifests)
-	a.canAwaitPorts = s.format() >= networking.FormatPortWait
 	for _, w := range set.writes {
 		if w.Delete != nil && w.Key.Kind == object.KindService {
 			a.leaving = append(a.leaving, ownerName(w.Key))

@@ -36,7 +36,7 @@ func (s *Store) deleteClaim(row *state.Row) (*logv1.Op, error) {
 	if err != nil {
 		return nil, err
 	}
-	if user == "" || s.format() < storage.FormatManual { // builds with an older format would never remove a marked claim
+	if user == "" {
 		return object.Remove(row, s.cfg.Now()), nil
 	}
 	claim, err := object.Decode[corev1.PersistentVolumeClaim](row)
@@ -65,7 +65,6 @@ func (s *Store) podUsingClaim(claim state.Key) (string, error) {
 // applied.
 func (s *Store) storageInventory(set []object.Object) (*storage.Inventory, error) {
 	out := &storage.Inventory{Classes: map[string]*storagev1.StorageClass{}, Volumes: map[string]*corev1.PersistentVolume{}}
-	out.NoMirrors = s.format() < storage.FormatMirrored
 	all := slices.Clone(set)
 	for _, name := range []string{object.KindPersistentVolume, object.KindStorageClass} {
 		for _, row := range s.state().List(name, "", "") {
@@ -152,12 +151,6 @@ func (s *Store) claimWarnings(c *corev1.PersistentVolumeClaim, inventory *storag
 		}
 	}
 	if storage.Shared(c) {
-		if s.format() < storage.FormatLocalShared {
-			return nil, withField("spec.accessModes", errorf(Refused, "upgrade all nodes, use ReadWriteOnce, or apply an nfs PersistentVolume with the claim",
-				"%s: a local volume with ReadWriteMany or ReadOnlyMany requires stored format %d, but the "+
-					"cluster is at format %d; nothing was changed",
-				subject, storage.FormatLocalShared, s.cfg.Format()))
-		}
 		out = append(out, subject+": "+storage.LocalSharedWarning(c))
 		for _, name := range slices.Sorted(maps.Keys(inventory.Volumes)) {
 			if v := inventory.Volumes[name]; v.Spec.NFS != nil && v.Spec.ClaimRef == nil {

@@ -51,23 +51,6 @@ func TestStorageWarnings(t *testing.T) {
 	}
 }
 
-func TestSchedulesAndSharedClaimsRequireFormat(t *testing.T) {
-	t.Parallel()
-	many := strings.Replace(dataClaim, "Once", "Many", 1)
-	cron := func(schedule string) string {
-		return "{apiVersion: batch/v1, kind: CronJob, metadata: {name: a}, spec: {schedule: '" + schedule +
-			"', jobTemplate: {spec: {template: {spec: {restartPolicy: Never, containers: [{name: c, image: i}]}}}}}}"
-	}
-	for text, wantErr := range map[string]bool{many: true, many + nfsVolume: false, cron("@every 90m"): true, cron("0 0 31 2 *"): true, cron("@daily"): false} {
-		s := newStore()
-		s.cfg.Format = func() uint32 { return 11 }
-		_, err := s.Apply(t.Context(), admin, manifests(t, text), ApplyOptions{})
-		if (err != nil) != wantErr || wantErr && !strings.Contains(err.Error(), "requires stored format 12") {
-			t.Errorf("%s: got %v, want rejected = %v", text, err, wantErr)
-		}
-	}
-}
-
 func TestVolumesRequireAdmin(t *testing.T) {
 	s := newStore()
 	denied := errors.New("denied")

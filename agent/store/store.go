@@ -32,7 +32,7 @@ type Log interface {
 type Config struct {
 	Log    Log
 	Sealer object.Sealer // encrypts Secrets; if nil, Secrets are unavailable
-	Format func() uint32 // newest writable format (see object.Format); nil means no limit
+	Format func() uint32 // newest writable format; nil means no limit
 	Ranges networking.Ranges
 	Now    func() time.Time
 	UID    func() string
@@ -94,14 +94,6 @@ const (
 )
 
 func (s *Store) state() *state.Store { return s.cfg.Log.Store() }
-
-// format returns the newest stored format that all nodes support.
-func (s *Store) format() uint32 {
-	if s.cfg.Format == nil {
-		return object.FormatNewest
-	}
-	return s.cfg.Format()
-}
 
 func settles(kind string) bool {
 	k, _ := object.KindNamed(kind)

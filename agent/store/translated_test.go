@@ -1,7 +1,6 @@
 package store
 
 import (
-	"strings"
 	"testing"
 
 	corev1 "k8s.io/api/core/v1"
@@ -17,15 +16,6 @@ func applyTranslatedPool(t *testing.T, s *Store) error {
 	writer := Writer{Can: func(authz.Attributes) error { return nil }}
 	_, err := s.Apply(t.Context(), writer, manifests(t, poolText(", provider: {type: program}, translated: true")), ApplyOptions{})
 	return err
-}
-
-func TestTranslatedPoolNeedsItsFormat(t *testing.T) {
-	t.Parallel()
-	s := newStore()
-	s.cfg.Format = func() uint32 { return networking.FormatTranslated - 1 }
-	if err := applyTranslatedPool(t, s); err == nil || !strings.Contains(err.Error(), "spec.translated") {
-		t.Errorf("got %v, want a refusal of spec.translated", err)
-	}
 }
 
 func TestTranslatedAddressesKeepTheirNodePorts(t *testing.T) {

@@ -5,17 +5,12 @@ import (
 
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/admissionregistration"
-	"github.com/skein-dev/skein/agent/object/core"
 	"github.com/skein-dev/skein/agent/object/crd"
 	"github.com/skein-dev/skein/agent/object/manifest"
 	"github.com/skein-dev/skein/consensus/state"
 )
 
-// These are the reasons why an object of a supported kind cannot be written.
-const (
-	whyOldNode  = "a node is down or runs a version that does not support this kind"
-	whyNotAdmin = "writing this kind requires the admin role"
-)
+const whyNotAdmin = "writing this kind requires the admin role"
 
 // SkipUnavailable removes the objects of optional kinds, definitions and custom objects that
 // cannot be written, and returns a message for each. This is for compatibility: releases that do not
@@ -65,10 +60,7 @@ func skipManifests(all []manifest.Manifest, reason func(*manifest.Manifest) stri
 
 // unavailable returns why an object of a built-in kind cannot be written, or "".
 func (s *Store) unavailable(by Writer, m *manifest.Manifest) string {
-	switch {
-	case s.format() < m.Kind.Since:
-		return whyOldNode
-	case m.Kind.Writer == object.RoleAdmin && checkApply(by, m.Key(), false) != nil:
+	if m.Kind.Writer == object.RoleAdmin && checkApply(by, m.Key(), false) != nil {
 		return whyNotAdmin
 	}
 	return ""
@@ -78,8 +70,6 @@ func (s *Store) unavailable(by Writer, m *manifest.Manifest) string {
 func (s *Store) untypedUnavailable(by Writer, m *manifest.Manifest) (why string) {
 	custom := object.IsCustom(m.Kind.Name)
 	switch {
-	case s.format() < core.FormatKubernetesAPI:
-		why = whyOldNode
 	case custom && s.definitions.Current().Named(m.Kind.Name) == nil: // the same manifest defines the kind
 		if checkApply(by, state.Key{Kind: object.KindCustomResourceDefinition, Name: m.Kind.Name}, false) != nil {
 			why = "creating its CustomResourceDefinition requires the admin role"

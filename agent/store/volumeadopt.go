@@ -95,7 +95,7 @@ func (s *Store) adoptionOps(a Adoption, out *AdoptionResult) ([]*logv1.Op, error
 		volumeState.DataReplaced = s.cfg.Now().UTC()
 	}
 
-	ops, err := object.PutVolumeState(s.state(), s.format(), pv, volumeState)
+	ops, err := object.PutVolumeState(s.state(), pv, volumeState)
 	if err != nil {
 		return nil, err
 	}
@@ -183,9 +183,6 @@ func (s *Store) IsSuperseded(v *skeinv1.UnknownVolume, all []*skeinv1.UnknownVol
 }
 
 func (s *Store) checkAdoption(a Adoption) error {
-	if s.format() < storage.FormatAdopted {
-		return errorf(Refused, `run "skein status" to see which nodes must be upgraded`, "some nodes run a release that cannot adopt volumes; nothing was changed")
-	}
 	if _, exists := s.state().Get(state.Key{Kind: object.KindPersistentVolume, Name: a.ID}); exists {
 		return errorf(Refused, "", "the cluster already has volume %s; nothing was changed", a.ID)
 	}

@@ -7,7 +7,6 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/skein-dev/skein/agent/object"
-	"github.com/skein-dev/skein/agent/object/cluster"
 	"github.com/skein-dev/skein/agent/object/storage/backup"
 	"github.com/skein-dev/skein/consensus/state"
 	logv1 "github.com/skein-dev/skein/proto/log/v1"
@@ -19,10 +18,6 @@ func (s *Store) pauseRecreated(r *Restore, out *RestoreResult) ([]*logv1.Op, err
 	urls, err := s.foreignDestinations(r, out)
 	if err != nil || len(urls) == 0 {
 		return nil, err
-	}
-	if s.format() < cluster.FormatOrigin {
-		out.Warnings = append(out.Warnings, object.CannotPauseBackupsText(r.Namespace))
-		return nil, nil
 	}
 
 	origin, version, err := object.OriginOf(s.state())

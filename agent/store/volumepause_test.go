@@ -51,10 +51,6 @@ func TestRecreatedClaimOfAnotherClusterIsPaused(t *testing.T) {
 		"older release, retained data": {prepare: func(t *testing.T, s *Store) { put(t, s, volume, 0) }},
 		"existing claim":               {creator: "other", prepare: func(t *testing.T, s *Store) { put(t, s, claim, 0) }},
 		"destination in use":           {creator: "other", prepare: backUpAnotherClaim},
-		"older node": {
-			creator: "other", warning: "cannot be paused",
-			prepare: func(_ *testing.T, s *Store) { s.cfg.Format = func() uint32 { return 13 } },
-		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			s := newStore()

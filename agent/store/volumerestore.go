@@ -13,6 +13,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/apimachinery/pkg/util/validation"
 
+	"github.com/skein-dev/skein/agent/cluster/migrate"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/core"
 	"github.com/skein-dev/skein/agent/object/podspec"
@@ -231,7 +232,7 @@ func (s *Store) restoreOps(r Restore, out *RestoreResult) ([]*logv1.Op, error) {
 			volumeState.Move = &storage.VolumeMove{To: r.Node, Since: s.cfg.Now().UTC().Truncate(time.Millisecond), Convert: storage.ToMirrored, Stopping: true}
 			volumeState.Move.Problem = r.NoRoom
 		}
-		putVolume, err := object.PutVolumeState(s.state(), s.format(), pv, volumeState)
+		putVolume, err := object.PutVolumeState(s.state(), pv, volumeState)
 		if err != nil {
 			return nil, err
 		}
@@ -250,8 +251,6 @@ func (s *Store) restoreOps(r Restore, out *RestoreResult) ([]*logv1.Op, error) {
 // volume, or nil.
 func (s *Store) dataReplaced(r *Restore, old *corev1.PersistentVolume) (time.Time, error) {
 	switch {
-	case s.format() < storage.FormatSnapshots:
-		return time.Time{}, nil // an older leader would drop it, and a migration would then run again
 	case !r.CurrentData:
 		return s.cfg.Now().UTC().Truncate(time.Millisecond), nil
 	case old == nil:
@@ -287,7 +286,7 @@ func (s *Store) DiscardRestored(ctx context.Context, r Restore) error {
 // RecordBackup updates the backup status of claims, and returns the Events for each.
 func (s *Store) RecordBackup(ctx context.Context, members []*object.BackupMember, change object.BackupChange) (events [][]backup.Event, err error) {
 	err = s.transact(ctx, func() (ops []*logv1.Op, err error) {
-		ops, events, err = object.UpdateBackupStatus(s.state(), s.format(), members, s.cfg.Now(), change)
+		ops, events, err = object.UpdateBackupStatus(s.state(), members, s.cfg.Now(), change)
 		return ops, err
 	})
 	return events, err
@@ -323,7 +322,7 @@ func (s *Store) claimFor(namespace string, v *RestoredVolume) (*corev1.Persisten
 		claim.UID = types.UID(s.cfg.UID())
 		claim.Generation = 1
 		claim.CreationTimestamp = metav1.Time{Time: s.cfg.Now()}.Rfc3339Copy()
-		return claim, 0, nil
+		return claim, 0, migrate.Object(claim, migrate.Rows(s.state()))
 	}
 	size, err := resource.ParseQuantity(v.Size)
 	if err != nil || size.Sign() <= 0 {

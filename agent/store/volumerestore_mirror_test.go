@@ -2,7 +2,6 @@ package store
 
 import (
 	"cmp"
-	"strings"
 	"testing"
 
 	corev1 "k8s.io/api/core/v1"
@@ -51,15 +50,5 @@ func TestRestoreKeepsVolumesMirrored(t *testing.T) {
 				t.Error("the volume is marked as mirrored while its data is in a directory")
 			}
 		})
-	}
-}
-
-func TestRestoreOfMirroredVolumeNeedsUpgrade(t *testing.T) {
-	t.Parallel()
-	s := newStore()
-	s.cfg.Format = func() uint32 { return storage.FormatMirrored - 1 }
-	_, err := s.BindRestored(t.Context(), Restore{Namespace: DefaultNamespace, Node: "n2", Volumes: []RestoredVolume{{Claim: "data", ID: "pvc-1", Size: "1Gi", Class: storage.ClassMirrored}}})
-	if err == nil || !strings.Contains(err.Error(), "mirrored") {
-		t.Errorf("BindRestored() = %v, want a refusal", err)
 	}
 }

@@ -254,14 +254,6 @@ func TestFinalizerOfInvalidObjectCanBeRemoved(t *testing.T) {
 	}
 }
 
-func TestOwnersAndFinalizersNeedNewFormat(t *testing.T) {
-	c := newKubeClient(t)
-	c.cfg.Format = func() uint32 { return 11 }
-	for _, meta := range []string{"finalizers: [a.io/a]", "ownerReferences: [{apiVersion: a.io/v1, kind: A, name: a, uid: a}]"} {
-		c.wantError(decodeYAML(t, "{kind: ConfigMap, metadata: {name: a, "+meta+"}}"), "", "requires stored format 12")
-	}
-}
-
 func TestGenerateNameNeedsCreate(t *testing.T) {
 	c := newKubeClient(t)
 	const text = "{apiVersion: v1, kind: ConfigMap, metadata: {generateName: run-}}"
@@ -316,21 +308,6 @@ func TestWriteSetsAutoscaledReplicas(t *testing.T) {
 	set("", 2, false)
 	set(SubresourceScale, 0, false)
 	set("", 0, false)
-}
-
-func TestCopiedTemplateWaitsForUpgrade(t *testing.T) {
-	c := newKubeClient(t)
-	c.cfg.Format = func() uint32 { return 12 }
-	for name, change := range map[string]func(*corev1.PodTemplateSpec){
-		object.LabelTemplateHash: func(t *corev1.PodTemplateSpec) { t.Labels[object.LabelTemplateHash] = "abc" },
-		core.AnnotationVolumes:   func(t *corev1.PodTemplateSpec) { t.Annotations = map[string]string{core.AnnotationVolumes: "{}"} },
-	} {
-		d := decodeYAML(t, kubeDeployment("")).(*appsv1.Deployment)
-		change(&d.Spec.Template)
-		if _, err := c.try(d, ""); err == nil || !strings.Contains(err.Error(), name) || !strings.Contains(err.Error(), "requires stored format 13") {
-			t.Errorf("a template with %s: got %v, want an error about the stored format", name, err)
-		}
-	}
 }
 
 // kubectlApply computes and merges the patch of a client-side "kubectl apply" for a JSON file.

@@ -21,7 +21,7 @@ import (
 
 	"github.com/skein-dev/skein/agent/auth/identity"
 	"github.com/skein-dev/skein/agent/cluster/gossip"
-	"github.com/skein-dev/skein/agent/object/networking"
+	"github.com/skein-dev/skein/internal/protocol/compat"
 	"github.com/skein-dev/skein/proto/skein/v1/skeinv1connect"
 )
 
@@ -59,7 +59,7 @@ func (m *machine) join(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	self := identity.Joiner{Name: m.name, Advertise: m.addr.String(), Key: key, Dial: m.dialFrom, Format: networking.FormatRanges}
+	self := identity.Joiner{Name: m.name, Advertise: m.addr.String(), Key: key, Dial: m.dialFrom, Format: compat.Format}
 	for try := m.ordinal; ; try++ {
 		seed := m.seeds[try%len(m.seeds)]
 		res, err := self.Join(ctx, seed, m.token)

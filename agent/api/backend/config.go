@@ -177,7 +177,7 @@ type Config struct {
 	Sealer object.Sealer // encrypts Secrets; if nil, Secrets are unsupported
 	Audit  *audit.Log    // nil disables the audit log
 
-	Format func() uint32 // newest writable format, see object.Format; nil means any
+	Format func() uint32 // newest writable format; nil means any
 	// FormatHeldBack names the nodes that prevent the cluster from using this build's stored
 	// format, or returns "" if there are none. The function may be nil.
 	FormatHeldBack func() string

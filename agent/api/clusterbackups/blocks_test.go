@@ -108,12 +108,3 @@ func TestExportReadsStoredImageOnce(t *testing.T) {
 		t.Errorf("an export to an empty store did not read the corrupt layer: %v", err)
 	}
 }
-
-func TestIncrementalScheduleRequiresFormat(t *testing.T) {
-	w := startShop(t)
-	w.Backend.Cfg.Format = func() uint32 { return 12 }
-	_, err := w.client.PutBackupSchedule(t.Context(), &skeinv1.PutBackupScheduleRequest{KeyFingerprint: []byte("key")})
-	if err == nil || !strings.Contains(err.Error(), "incremental schedule requires a newer cluster") {
-		t.Errorf("PutBackupSchedule() at format 12 = %v", err)
-	}
-}

@@ -254,12 +254,3 @@ func TestVolumeRestoreRejectsAClusterBackup(t *testing.T) {
 		t.Errorf("got %v with the hint %q, want the command for cluster backups", err, info.GetHint())
 	}
 }
-
-func TestAddressingStyleRequiresFormat(t *testing.T) {
-	w := startShop(t)
-	w.Backend.Cfg.Format = func() uint32 { return 13 }
-	_, err := w.client.PutBackupSchedule(t.Context(), &skeinv1.PutBackupScheduleRequest{AddressingStyle: "virtual"})
-	if err == nil || !strings.Contains(err.Error(), "addressing style requires a newer cluster") {
-		t.Errorf("PutBackupSchedule() at format 13 = %v", err)
-	}
-}

@@ -49,8 +49,6 @@ func (r *restore) checkCopy() error {
 		return backend.BadRequest("a copy of namespace %s needs another name", from)
 	case from == ingress.SystemNamespace || into == ingress.SystemNamespace:
 		return backend.BadRequest("namespace %s cannot be part of a copy", ingress.SystemNamespace)
-	case !r.supports(cluster.FormatProjectCopy): // an older node would not isolate it
-		return refuse(`upgrade every node ("skein get nodes -o wide" shows their versions)`, "a restore into another namespace requires a newer cluster version; nothing was changed")
 	}
 	return nil
 }

@@ -224,10 +224,6 @@ func TestInvalidCopiesAreRejected(t *testing.T) {
 			t.Errorf("a copy of %q into %q is accepted", c[0], c[1])
 		}
 	}
-	w.Backend.Cfg.Format = func() uint32 { return 12 }
-	if _, err := w.restore(b, &request{Phase: plan, Namespace: "shop", Into: "staging"}); err == nil {
-		t.Error("a copy is accepted although an older leader would restore the original")
-	}
 }
 
 func TestCopyDoesNotReportItsSecretsAsMissing(t *testing.T) {

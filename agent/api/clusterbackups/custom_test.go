@@ -277,11 +277,6 @@ func TestReplaceChecksTheMembersOfAnOperatedDatabase(t *testing.T) {
 	addMember("wal")
 	w.mustRestore(b, &request{Phase: plan, Replace: true})
 
-	w.Backend.Cfg.Format = func() uint32 { return 12 } // an older leader would ignore the hold
-	wantRefusal("its running members")
-	w.mustRestore(b, &request{Phase: plan, SkipExisting: true})
-	w.Backend.Cfg.Format = nil
-
 	w.bind("unused", "n1")
 	addMember("unused")
 	wantRefusal("its claim unused is not in the backup")

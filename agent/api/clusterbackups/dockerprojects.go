@@ -69,10 +69,6 @@ func (r *restore) restoreGuards(ctx context.Context) error {
 			r.warn("Docker on node %s had project %s at the time of the backup, so its restored volumes may be outdated or incomplete", p.Node, p.Namespace)
 			continue
 		}
-		if !r.supports(cluster.FormatDockerProject) {
-			r.warn("nothing keeps Docker from running project %s too, because a node runs an older version", p.Namespace)
-			continue
-		}
 
 		r.describeGuard(p)
 		if r.dryRun {

@@ -12,7 +12,6 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
-	"github.com/skein-dev/skein/agent/api/backend"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/internal/backup/backupsource"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
@@ -37,16 +36,7 @@ type dataExport interface {
 
 // export sends the parts of a backup. send must not retain a message's chunk. If data allows it,
 // export reports what it cannot read and continues.
-func (s *Server) export(ctx context.Context, namespace string, data dataExport, send func(*exportMessage) error) (err error) {
-	if !s.supports(backupsource.SnapshotFormat) { // some nodes cannot read the snapshot of a trial
-		var end func(error) error
-		ctx, end, err = s.BeginDataWork(ctx, backend.DataWork{Name: "a backup of the cluster", Namespace: namespace, IfStuck: true})
-		if err != nil {
-			return err
-		}
-		defer func() { err = end(err) }()
-	}
-
+func (s *Server) export(ctx context.Context, namespace string, data dataExport, send func(*exportMessage) error) error {
 	if !s.IsVoter() {
 		return refuse("try again, or connect to a voter with --server", "node %s is not a voter, so it stores only some of the cluster's objects", s.Cfg.Name)
 	}

@@ -8,7 +8,6 @@ import (
 
 	"github.com/skein-dev/skein/agent/api/backend"
 	"github.com/skein-dev/skein/agent/object"
-	"github.com/skein-dev/skein/agent/object/cluster"
 	"github.com/skein-dev/skein/agent/object/manifest"
 	"github.com/skein-dev/skein/agent/object/storage"
 	"github.com/skein-dev/skein/consensus/state"
@@ -18,10 +17,6 @@ import (
 // data keeps it, even with Replace. Any other claim names a volume that does not exist, so its Pods
 // wait until its data is restored from another backup.
 func (r *restore) classifyMissing() error {
-	if len(r.missing) > 0 && !r.supports(cluster.FormatOrigin) { // an older leader would create empty volumes
-		return refuse(`upgrade every node ("skein get nodes -o wide" shows their versions)`,
-			"the restore of an incomplete backup requires a newer cluster version; nothing was changed")
-	}
 	for _, key := range r.missing {
 		claim, volume, err := r.current(key)
 		switch {

@@ -91,7 +91,6 @@ func TestReplaceKeepsWhatTheBackupLacks(t *testing.T) {
 func TestIncompleteBackupIsRefusedIfPodsWouldStartEmpty(t *testing.T) {
 	b, missing := withoutWAL(startShop(t).mustExport(""))
 	for want, prepareCluster := range map[string]func(*world){
-		"requires a newer cluster version": func(w *world) { w.Backend.Cfg.Format = func() uint32 { return 13 } },
 		"would start on an empty volume": func(w *world) {
 			w.MustApply(shop)
 			claim := w.claim("wal")

@@ -81,9 +81,6 @@ func (r *restore) chooseHeld() error {
 			return err
 		}
 	}
-	if !r.canHold() {
-		clear(r.held)
-	}
 	return nil
 }
 
@@ -106,12 +103,6 @@ func (r *restore) checkMembers(s *replicatedSet, groupOf map[state.Key]*skeinv1.
 	}
 	flag := backend.ExplicitNamespaceFlag(s.claims[0].Namespace)
 	hint := fmt.Sprintf("delete it with \"skein delete %s%s\", wait until its claims are deleted, and restore again", s.name, flag)
-	if len(groups)+len(newer) > 1 && !r.canHold() && (s.set == nil || *s.set.Spec.Replicas > 0) {
-		if s.set != nil {
-			hint = fmt.Sprintf("stop it with \"skein scale %s --replicas 0%s\", and restore again", s.name, flag)
-		}
-		return refuse("upgrade every node, or "+hint, "cannot replace the data of %s, because its running members would overwrite the restored ones; nothing was changed", s.name)
-	}
 	for _, claim := range newer {
 		if s.set != nil {
 			hint = fmt.Sprintf("run \"skein scale %s --replicas 0%s\" and \"skein volume rm %s%[2]s\", which keeps that data for at most seven days, and restore again", s.name, flag, claim.Name)

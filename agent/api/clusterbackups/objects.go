@@ -18,6 +18,7 @@ import (
 	"k8s.io/apimachinery/pkg/runtime/schema"
 
 	"github.com/skein-dev/skein/agent/api/backend"
+	"github.com/skein-dev/skein/agent/cluster/migrate"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/cluster"
 	"github.com/skein-dev/skein/agent/object/crd"
@@ -113,6 +114,9 @@ func readObjects(r io.Reader, installed *crd.Set) (objects, error) {
 		if d, ok := out[i].(*apiextensionsv1.CustomResourceDefinition); ok && d.Status.AcceptedNames.Kind != "" {
 			definitions[schema.GroupKind{Group: d.Spec.Group, Kind: d.Status.AcceptedNames.Kind}] = d.Name
 		}
+	}
+	if err := migrate.Objects(out); err != nil {
+		return nil, backend.BadRequest("read objects from the backup: %v", err)
 	}
 	return out, nil
 }

@@ -53,7 +53,7 @@ func (s *Server) restoredFrom(namespace string) ([]string, error) {
 func (r *restore) recordAncestors(ctx context.Context) error {
 	ids := append(slices.Clone(r.req.GetRestoredFrom()), r.req.GetClusterId())
 	ids = slices.DeleteFunc(ids, func(id string) bool { return id == "" || id == r.Cfg.Cluster.ID })
-	if len(ids) == 0 || r.isCopy() || !r.supports(cluster.FormatOrigin) {
+	if len(ids) == 0 || r.isCopy() {
 		return nil
 	}
 
@@ -65,9 +65,9 @@ func (r *restore) recordAncestors(ctx context.Context) error {
 	})
 }
 
-// isOwnBackup reports whether this cluster created the backup. Older clients do not send the cluster's
-// ID. A restore gives namespaces new UIDs and volumes new names, so only the original has the saved
-// ones.
+// isOwnBackup reports whether this cluster created the backup. Backups of 0.4.0 and earlier lack the
+// cluster's ID. A restore gives namespaces new UIDs and volumes new names, so only the original has the
+// saved ones.
 func (r *restore) isOwnBackup() bool {
 	if id := r.req.GetClusterId(); id != "" {
 		return id == r.Cfg.Cluster.ID
@@ -135,20 +135,17 @@ func (r *restore) scheduledDestinations() (map[string][]string, error) {
 }
 
 // pauseVolumeBackups pauses the volume backups that the objects of another cluster configure. It
-// must precede the objects. It returns the namespaces whose backups are paused, and those for which
-// the stored format does not allow that. The schedules of a copy are set to "never" instead.
-func (r *restore) pauseVolumeBackups(ctx context.Context) (paused, running []string, err error) {
+// must precede the objects. It returns the namespaces whose backups are paused. The schedules of a copy
+// are set to "never" instead.
+func (r *restore) pauseVolumeBackups(ctx context.Context) (paused []string, err error) {
 	if r.ownBackup || r.isCopy() {
-		return nil, nil, nil
+		return nil, nil
 	}
 	destinations, err := r.scheduledDestinations()
 	if err != nil || len(destinations) == 0 {
-		return nil, nil, err
+		return nil, err
 	}
 	namespaces := slices.Sorted(maps.Keys(destinations))
-	if !r.supports(cluster.FormatOrigin) {
-		return nil, namespaces, nil
-	}
 
 	err = r.editOrigin(ctx, r.Writer(ctx).From(store.FromRestore), r.dryRun, func(origin *cluster.Origin) {
 		paused = nil
@@ -160,7 +157,7 @@ func (r *restore) pauseVolumeBackups(ctx context.Context) (paused, running []str
 			}
 		}
 	})
-	return slices.Compact(paused), nil, err
+	return slices.Compact(paused), err
 }
 
 // pauseAndReport calls pauseUpdates and pauseVolumeBackups, and adds the results to the response.
@@ -171,12 +168,9 @@ func (r *restore) pauseAndReport(ctx context.Context) error {
 	}
 	r.out.PausedSchedules = append(r.out.PausedSchedules, updateScheduleNames(projects)...)
 
-	paused, running, err := r.pauseVolumeBackups(ctx)
+	paused, err := r.pauseVolumeBackups(ctx)
 	for _, namespace := range paused {
 		r.out.PausedSchedules = append(r.out.PausedSchedules, cluster.VolumeSchedulesName(namespace))
-	}
-	for _, namespace := range running {
-		r.warn("%s", object.CannotPauseBackupsText(namespace))
 	}
 	return err
 }

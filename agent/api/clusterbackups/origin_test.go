@@ -105,7 +105,7 @@ func TestResumedVolumeSchedulesStayActive(t *testing.T) {
 func TestOnlyBackupsOfOtherClustersPauseSchedules(t *testing.T) {
 	original := startScheduledShop(t)
 	b := original.mustExport("shop")
-	for _, id := range []string{original.Backend.Cfg.Cluster.ID, ""} { // an older client sends no ID
+	for _, id := range []string{original.Backend.Cfg.Cluster.ID, ""} { // a backup of 0.4.0 has no ID
 		original.mustRestore(b, &request{Phase: prepare, ClusterId: id, SkipExisting: true})
 		if original.backupsArePaused() {
 			t.Fatalf("with the cluster ID %q, the cluster's own backup paused its schedule", id)
@@ -115,14 +115,7 @@ func TestOnlyBackupsOfOtherClustersPauseSchedules(t *testing.T) {
 	w := start(t)
 	w.mustRestore(b, &request{Phase: prepare})
 	if !w.backupsArePaused() {
-		t.Error("the restore by an older client paused nothing")
-	}
-
-	older := start(t)
-	older.Backend.Cfg.Format = func() uint32 { return 13 }
-	out := older.restoreWith(b, &request{ClusterId: "old"})
-	if _, stored := older.Consensus.Store().Get(object.OriginKey()); stored || !strings.Contains(fmt.Sprint(out.GetWarnings()), "cannot be paused") {
-		t.Errorf("with an older node: stored an Origin: %t, warnings %q; want only a warning", stored, out.GetWarnings())
+		t.Error("the restore of a backup without an ID paused nothing")
 	}
 }
 

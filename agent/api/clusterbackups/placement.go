@@ -237,15 +237,11 @@ func (r *restore) missingNodes(p futurePod) []string {
 // units merges the groups that a Pod uses together into placement units. A unit that already has
 // data stays on the node that holds the data.
 func (r *restore) units(pods []futurePod) ([]*placementUnit, error) {
-	projects := map[string]bool{}
-	for _, ns := range all[*corev1.Namespace](r.objects) {
-		projects[ns.Name] = object.IsProject(ns)
-	}
 	sizes := map[state.Key]int64{}
 	reserved := map[state.Key]int64{}
 	for _, c := range all[*corev1.PersistentVolumeClaim](r.objects) {
 		sizes[object.KeyOf(c)] = c.Spec.Resources.Requests.Storage().Value()
-		reserved[object.KeyOf(c)] = storage.ReservedBytes(c, projects[c.Namespace])
+		reserved[object.KeyOf(c)] = storage.ReservedBytes(c)
 	}
 
 	var units []*placementUnit

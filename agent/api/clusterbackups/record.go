@@ -9,7 +9,6 @@ import (
 
 	"github.com/skein-dev/skein/agent/api/backend"
 	"github.com/skein-dev/skein/agent/object"
-	"github.com/skein-dev/skein/agent/object/storage"
 	"github.com/skein-dev/skein/agent/object/storage/backup"
 	"github.com/skein-dev/skein/internal/backup/clusterbackup"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
@@ -111,10 +110,6 @@ func (r *restore) recordOrigin(ctx context.Context) error {
 }
 
 func (s *Server) setLastBackup(ctx context.Context, b storedBackup, members []*object.BackupMember) error {
-	if !s.supports(storage.FormatBackupLocation) {
-		b.location = backup.Location{}
-	}
-
 	at := b.started.UTC().Truncate(time.Second)
 	for batch := range slices.Chunk(members, batchObjects) {
 		_, err := s.Store.RecordBackup(ctx, batch, func(i int, status *backup.Status) []backup.Event {

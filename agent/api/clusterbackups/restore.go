@@ -138,8 +138,6 @@ func (r *restore) scope() string { return cmp.Or(r.req.GetInto(), r.req.GetNames
 // name identifies the restore across its phases.
 func (r *restore) name() string { return r.req.GetBackupId() + "/" + r.scope() }
 
-func (s *Server) supports(format uint32) bool { return s.Cfg.Format == nil || s.Cfg.Format() >= format }
-
 // listOf returns the cluster's objects of a kind, in one namespace or in all.
 func listOf[T any](s *Server, kind, namespace string) (out []*T, _ error) {
 	for _, row := range s.Cfg.Consensus.Store().List(kind, namespace, "") {
@@ -352,7 +350,7 @@ func (r *restore) plan(ctx context.Context, saved []*manifest.Saved) error {
 	if err := r.write(ctx, saved); err != nil {
 		return err
 	}
-	r.out.CanStage = r.supports(formatStaging)
+	r.out.CanStage = true
 	r.out.ChangesClasses = slices.ContainsFunc(r.out.GetApplied(), changesClass)
 
 	if err := r.listUsers(); err != nil {
@@ -389,10 +387,6 @@ func (r *restore) plan(ctx context.Context, saved []*manifest.Saved) error {
 	r.listWaiting(saved)
 	return r.place(saved)
 }
-
-// formatStaging is the first stored format whose builds serve StagedRestoreService, and keep and report
-// the directories that it writes.
-const formatStaging = 16
 
 func changesClass(a *skeinv1.Applied) bool {
 	isClass := a.GetObject().GetKind() == backend.RefOf(state.Key{Kind: object.KindStorageClass}).GetKind()

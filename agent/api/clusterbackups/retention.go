@@ -35,9 +35,6 @@ func (s *Server) checkRetention(req *skeinv1.PutBackupScheduleRequest) error {
 	if r == nil {
 		return nil
 	}
-	if !s.supports(cluster.FormatBackupRetention) {
-		return refuse("upgrade every node, or use only --keep", "retention tiers and a minimum number of backups require a newer cluster version; nothing was changed")
-	}
 
 	for _, keep := range []int64{r.GetHourlySeconds(), r.GetDailySeconds(), r.GetMonthlySeconds()} {
 		if keep < 0 || keep > maxKeepSeconds {
@@ -83,9 +80,6 @@ func mergeRetention(old cluster.BackupRetention, req *skeinv1.BackupRetention) (
 // inheritedStatus returns the part of a replaced schedule's status that describes the stored
 // backups. Replacing a schedule therefore neither postpones the check nor hides damage.
 func (s *Server) inheritedStatus(old *cluster.BackupSchedule) cluster.BackupScheduleStatus {
-	if !s.supports(cluster.FormatBackupRetention) {
-		return cluster.BackupScheduleStatus{}
-	}
 	check := old.Status.Check
 	check.Due = metav1.NewTime(old.CheckDue(s.Cfg.Now())).Rfc3339Copy()
 	check.Error = ""
@@ -135,7 +129,7 @@ func (s *Server) CheckPacks(ctx context.Context, b *cluster.BackupSchedule, curs
 	if err != nil {
 		return clusterbackup.PackCheck{Cursor: cursor}, err
 	}
-	share := clusterbackup.Share{Offset: b.Status.Check.Offset, Percent: s.checkedPercent(b)}
+	share := clusterbackup.Share{Offset: b.Status.Check.Offset, Percent: b.Spec.CheckedPercent()}
 	return clusterbackup.CheckPacks(ctx, bucket, s.ownerOf(b), share, cursor, limit)
 }
 

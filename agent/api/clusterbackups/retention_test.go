@@ -63,15 +63,6 @@ func TestInvalidRetentionIsRefused(t *testing.T) {
 	}
 
 	req.Retention = &skeinv1.BackupRetention{DailySeconds: new(int64(secondsPerDay))}
-	w.Backend.Cfg.Format = func() uint32 { return cluster.FormatBackupRetention - 1 }
-	if err := apitest.ErrorOf(w.client.PutBackupSchedule(t.Context(), req)); connect.CodeOf(err) != connect.CodeFailedPrecondition {
-		t.Errorf("tiers while a node runs an older version: got %v", err)
-	}
-	if list, err := w.client.ListBackupSchedules(t.Context(), &skeinv1.ListBackupSchedulesRequest{}); err != nil || list.GetSupportsRetention() || len(list.GetSchedules()) > 0 {
-		t.Errorf("ListBackupSchedules() = %v, %v, want no support and no schedule", list, err)
-	}
-
-	w.Backend.Cfg.Format = func() uint32 { return cluster.FormatBackupRetention }
 	req.KeyFingerprint = nil
 	if err := apitest.ErrorOf(w.client.PutBackupSchedule(t.Context(), req)); connect.CodeOf(err) != connect.CodeInvalidArgument {
 		t.Errorf("tiers for full backups: got %v", err)
@@ -114,8 +105,7 @@ func TestNewIncrementalSchedulesCheckTheirPacks(t *testing.T) {
 	t.Parallel()
 	w := start(t)
 	req := serveScheduleBucket(t, w)
-	checks := func(format uint32) bool {
-		w.Backend.Cfg.Format = func() uint32 { return format }
+	checks := func() bool {
 		out, err := w.client.PutBackupSchedule(t.Context(), req)
 		if err != nil {
 			t.Fatal(err)
@@ -123,14 +113,11 @@ func TestNewIncrementalSchedulesCheckTheirPacks(t *testing.T) {
 		return w.schedule(out.GetSchedule().GetName()).Spec.CheckPacks
 	}
 
-	if checks(cluster.FormatBackupRetention - 1) {
-		t.Error("a schedule has the check while a node runs an older version")
-	}
-	if !checks(cluster.FormatBackupRetention) {
-		t.Error("creating the schedule again does not enable the check")
+	if !checks() {
+		t.Error("an incremental schedule lacks the check")
 	}
 	req.KeyFingerprint = nil
-	if checks(cluster.FormatBackupRetention) {
+	if checks() {
 		t.Error("a schedule of full backups has the check")
 	}
 }

@@ -18,7 +18,6 @@ import (
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/cluster"
 	"github.com/skein-dev/skein/agent/object/schedule"
-	"github.com/skein-dev/skein/agent/object/storage"
 	"github.com/skein-dev/skein/agent/object/storage/backup"
 	"github.com/skein-dev/skein/agent/store"
 	"github.com/skein-dev/skein/consensus/state"
@@ -101,7 +100,7 @@ func (h *handler) PutBackupSchedule(ctx context.Context, req *skeinv1.PutBackupS
 		}
 
 		next.Status = h.inheritedStatus(current)
-		if h.checkedPercent(next) != h.checkedPercent(current) {
+		if next.Spec.CheckedPercent() != current.Spec.CheckedPercent() {
 			next.Status.Check.Cursor = "" // the new share has other packs
 		}
 		return next, nil
@@ -117,19 +116,6 @@ func (h *handler) PutBackupSchedule(ctx context.Context, req *skeinv1.PutBackupS
 // newSchedule validates a request and checks that this node can list the bucket. The returned
 // schedule has a new UID and no status, so that a backup with the new settings is due at once.
 func (s *Server) newSchedule(ctx context.Context, req *skeinv1.PutBackupScheduleRequest) (*cluster.BackupSchedule, error) {
-	if s.Cfg.Format != nil && s.Cfg.Format() < cluster.FormatBackupSchedule {
-		return nil, refuse("upgrade every node (\"skein get nodes -o wide\" shows their versions)",
-			"backup schedules require a newer cluster version (stored format %d; the cluster uses format %d); nothing was changed", cluster.FormatBackupSchedule, s.Cfg.Format())
-	}
-	if len(req.GetCaBundle()) > 0 && !s.supports(cluster.FormatBucketCA) {
-		return nil, refuse("upgrade every node, or unset AWS_CA_BUNDLE", "a schedule with its own certificate authority requires a newer cluster version; nothing was changed")
-	}
-	if req.GetAddressingStyle() != "" && !s.supports(cluster.FormatBucketAddressing) {
-		return nil, refuse("upgrade every node, or unset "+s3bucket.AddressingVariable, "a schedule with an addressing style requires a newer cluster version; nothing was changed")
-	}
-	if len(req.GetKeyFingerprint()) > 0 && !s.supports(cluster.FormatIncrementalBackups) {
-		return nil, refuse("upgrade every node, or omit --incremental", "an incremental schedule requires a newer cluster version; nothing was changed")
-	}
 	if s.Cfg.Sealer == nil {
 		return nil, store.ErrNoSealer
 	}
@@ -169,10 +155,8 @@ func (s *Server) newSchedule(ctx context.Context, req *skeinv1.PutBackupSchedule
 		Keep: seconds(requestedKeep(req)), Endpoint: req.GetEndpoint(), Region: req.GetRegion(),
 		Incremental: len(keys.Fingerprint) > 0,
 	}
-	spec.CheckPacks = spec.Incremental && s.supports(cluster.FormatBackupRetention)
-	if s.supports(storage.FormatBackupLocation) {
-		spec.PassphraseFile = usablePath(req.GetPassphraseFile())
-	}
+	spec.CheckPacks = spec.Incremental
+	spec.PassphraseFile = usablePath(req.GetPassphraseFile())
 	bucket, err := s.openBucket(&spec, keys)
 	if err != nil {
 		return nil, backend.BadRequest("%v", err)
@@ -219,7 +203,7 @@ func (s *Server) scheduleInfo(b *cluster.BackupSchedule) *skeinv1.BackupSchedule
 		MissingClaims: gaps.MissingClaims, MissingImages: gaps.MissingImages, UnfrozenClaims: gaps.Unfrozen, HostPaths: gaps.HostPaths, Notes: gaps.Notes(),
 		VerifiedBackup: b.Status.VerifiedBackup, VerifiedUnix: unixOrZero(b.Status.Verified),
 		PacksCheckedUnix: unixOrZero(b.Status.Check.Finished), CheckError: b.Status.Check.Error, DamagedBackups: int64(b.Status.Damaged),
-		CheckPercent: new(int32(s.checkedPercent(b))),
+		CheckPercent: new(int32(b.Spec.CheckedPercent())),
 	}
 	if gaps.Incomplete() && b.Status.Error == "" {
 		info.Incomplete = true
@@ -239,8 +223,8 @@ func (h *handler) ListBackupSchedules(ctx context.Context, _ *skeinv1.ListBackup
 	}
 	out := &skeinv1.ListBackupSchedulesResponse{
 		PausedVolumeSchedules: paused,
-		SupportsRetention:     h.supports(cluster.FormatBackupRetention),
-		SupportsCheckPercent:  h.supports(cluster.FormatPartialCheck),
+		SupportsRetention:     true,
+		SupportsCheckPercent:  true,
 	}
 	for _, row := range h.Cfg.Consensus.Store().List(cluster.KindBackupSchedule, "", "") {
 		b, err := object.Decode[cluster.BackupSchedule](row)

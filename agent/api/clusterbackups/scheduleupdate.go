@@ -13,12 +13,7 @@ import (
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
-const (
-	// releasedDefaultKeep is the period that clients up to 0.5.0 send if --keep is omitted.
-	releasedDefaultKeep = 30 * 24 * time.Hour
-
-	minutesHint = "m means minutes; for six months, use 180d"
-)
+const minutesHint = "m means minutes; for six months, use 180d"
 
 func (s *Server) validateCheckPercent(req *skeinv1.PutBackupScheduleRequest) error {
 	switch percent := req.GetCheckPercent(); {
@@ -28,17 +23,8 @@ func (s *Server) validateCheckPercent(req *skeinv1.PutBackupScheduleRequest) err
 		return backend.BadRequest("the share of the weekly check must be between 0 and 100 percent")
 	case percent > 0 && len(req.GetKeyFingerprint()) == 0:
 		return backend.BadRequest("the weekly check requires an incremental schedule")
-	case !s.supports(cluster.FormatPartialCheck):
-		return refuse("upgrade every node", "--check-percent requires a newer cluster version; nothing was changed")
 	}
 	return nil
-}
-
-func (s *Server) checkedPercent(b *cluster.BackupSchedule) int {
-	if s.Cfg.Format == nil {
-		return b.Spec.CheckedPercent(cluster.FormatPartialCheck)
-	}
-	return b.Spec.CheckedPercent(s.Cfg.Format())
 }
 
 // mergeSettings completes next with the optional settings of a request. Those that the request omits
@@ -50,13 +36,8 @@ func mergeSettings(next *cluster.BackupScheduleSpec, replaced *cluster.BackupSch
 	}
 	next.Retention, notices = mergeRetention(old.Retention, req.GetRetention())
 
-	switch {
-	case req.GetKeepChosen():
-	case req.KeepChosen != nil:
+	if req.KeepChosen != nil && !req.GetKeepChosen() {
 		next.Keep = old.Keep
-	case next.Keep.Duration == releasedDefaultKeep && old.Keep.Duration > releasedDefaultKeep:
-		next.Keep = old.Keep
-		notices = append(notices, fmt.Sprintf("--keep %s of the replaced schedule stays in effect; to shorten it to 30d, upgrade the CLI", duration.HumanDuration(old.Keep.Duration)))
 	}
 
 	next.CheckPercent = old.CheckPercent

@@ -8,7 +8,6 @@ import (
 	"connectrpc.com/connect/v2"
 
 	"github.com/skein-dev/skein/agent/api/apitest"
-	"github.com/skein-dev/skein/agent/object/cluster"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
@@ -94,11 +93,8 @@ func TestCheckPercent(t *testing.T) {
 		}
 	}
 
-	w.Backend.Cfg.Format = func() uint32 { return cluster.FormatPartialCheck - 1 }
-	for percent, want := range map[int32]connect.Code{101: connect.CodeInvalidArgument, 5: connect.CodeFailedPrecondition} {
-		req.CheckPercent = &percent
-		if err := apitest.ErrorOf(w.client.PutBackupSchedule(t.Context(), req)); connect.CodeOf(err) != want {
-			t.Errorf("%d%% during an upgrade: got %v, want %v", percent, err, want)
-		}
+	req.CheckPercent = new(int32(101))
+	if err := apitest.ErrorOf(w.client.PutBackupSchedule(t.Context(), req)); connect.CodeOf(err) != connect.CodeInvalidArgument {
+		t.Errorf("101%%: got %v, want a refusal", err)
 	}
 }

@@ -63,10 +63,6 @@ func (r *restore) restoreSettings(ctx context.Context) error {
 		if r.Cfg.Sealer == nil {
 			return store.ErrNoSealer
 		}
-		if b.Spec.Retention != (cluster.BackupRetention{}) && !r.supports(cluster.FormatBackupRetention) {
-			r.warn("backup schedule %s is not restored, because a node runs an older version; create it with \"skein backup create --schedule\"", b.Name)
-			continue
-		}
 		next := &cluster.BackupSchedule{ObjectMeta: r.newMeta(b.Name), Spec: b.Spec}
 		sealed, err := r.Cfg.Sealer.Seal(b.Spec.SealedKeys, sealPurpose(b.Name))
 		if err != nil {
@@ -116,10 +112,6 @@ func (r *restore) restoreZones(ctx context.Context) error {
 func (r *restore) createSetting(ctx context.Context, obj object.Object, noun, command string) (object.Object, error) {
 	if row, exists := r.Cfg.Consensus.Store().Get(object.KeyOf(obj)); exists {
 		return object.DecodeAny(row)
-	}
-	if !r.supports(cluster.FormatPaused) {
-		r.warn("%s %s is not restored, because a node runs an older version; create it with %q", noun, obj.GetName(), command)
-		return nil, nil
 	}
 	_, err := r.Store.Change(ctx, r.Writer(ctx).From(store.FromRestore), store.Options{DryRun: r.dryRun}, store.Creation(obj))
 	return obj, err

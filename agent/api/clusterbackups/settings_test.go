@@ -55,11 +55,6 @@ func TestSchedulesAndTargetsAreRestoredPaused(t *testing.T) {
 	if got := paused(start(t).restoreAll(ofShop, "", false)); got != "[shop] []" {
 		t.Errorf("the backup of a namespace restores %s, want only its schedule", got)
 	}
-	older := start(t)
-	older.Backend.Cfg.Format = func() uint32 { return 12 }
-	if out := older.restoreAll(b, "", false); paused(out) != "[] []" || len(older.Consensus.Store().List(cluster.KindBackupSchedule, "", "")) > 0 {
-		t.Errorf("restored %s although an older leader would run them", paused(out))
-	}
 
 	w := start(t)
 	w.UseOtherSealingKey()

@@ -29,8 +29,6 @@ import (
 // stopSlack is how long after the end of its grace period a Pod may take to stop.
 const stopSlack = core.StopExtension + time.Minute
 
-func (r *restore) canHold() bool { return r.supports(backup.FormatRestoring) }
-
 // holder returns the ID of the backup whose restore holds a claim, or "". claim may be nil.
 func holder(claim *corev1.PersistentVolumeClaim) string {
 	if claim == nil {

@@ -10,7 +10,6 @@ import (
 	"github.com/skein-dev/skein/agent/api/backend"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/cluster"
-	"github.com/skein-dev/skein/agent/object/release"
 	"github.com/skein-dev/skein/agent/store"
 	"github.com/skein-dev/skein/internal/project/autoupdate"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
@@ -25,7 +24,7 @@ func (r *restore) pauseUpdates(ctx context.Context) (namespaces []string, _ erro
 			namespaces = append(namespaces, key.Namespace)
 		}
 	}
-	if len(namespaces) == 0 || !r.supports(release.RunFormat) {
+	if len(namespaces) == 0 {
 		return nil, nil
 	}
 

@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"github.com/skein-dev/skein/agent/api/backend"
+	"github.com/skein-dev/skein/agent/cluster/migrate"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/manifest"
 	"github.com/skein-dev/skein/agent/store"
@@ -17,6 +18,10 @@ import (
 // objects. clusterID identifies the cluster that saved it. Secrets must already be decrypted. It
 // returns one result for each object that a restore uses, and can be repeated after a failure.
 func (s *Server) RestoreObjects(ctx context.Context, clusterID string, list []object.Object, dryRun bool) ([]store.Result, error) {
+	if err := migrate.Objects(list); err != nil {
+		return nil, backend.BadRequest("%v; nothing was changed", err)
+	}
+
 	req := &skeinv1.RestoreClusterStart{Replace: true, ClusterId: clusterID}
 	r := &restore{Server: s, req: req, objects: objects(list).withoutTerminating(), dryRun: dryRun}
 	r.ownBackup = r.isOwnBackup()
@@ -25,7 +30,7 @@ func (s *Server) RestoreObjects(ctx context.Context, clusterID string, list []ob
 	if err != nil {
 		return nil, backend.BadRequest("%v; nothing was changed", err)
 	}
-	paused, running, err := r.pauseVolumeBackups(ctx)
+	paused, err := r.pauseVolumeBackups(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -37,7 +42,6 @@ func (s *Server) RestoreObjects(ctx context.Context, clusterID string, list []ob
 	results, err := r.writeSnapshot(ctx, saved)
 	warnInNamespaces(results, projects, pausedUpdatesText)
 	warnInNamespaces(results, paused, object.PausedBackupsText)
-	warnInNamespaces(results, running, object.CannotPauseBackupsText)
 	return results, err
 }
 

@@ -49,10 +49,6 @@ func (c *ClusterHandler) Drain(ctx context.Context, req *skeinv1.DrainRequest, s
 	if req.GetShutdown() && !c.hasOtherNode(name) {
 		return stream.Send(&skeinv1.AwaitResponse{Summary: "no other node can run Pods; the Pods on node/" + name + " will stop when it shuts down", Done: true})
 	}
-	if req.GetVolumes() && c.Cfg.Format != nil && c.Cfg.Format() < storage.FormatVolumeCopies {
-		return backend.Errorf(connect.CodeFailedPrecondition, backend.ExitFailed, "upgrade every node first, or drain without --move-volumes",
-			"a node runs an older version that cannot move volumes; nothing was changed")
-	}
 	timeout := time.Duration(req.GetTimeoutMs()) * time.Millisecond
 	if timeout <= 0 {
 		timeout = diagnose.DefaultAwaitTimeout

@@ -18,9 +18,7 @@ func TestExplainClaimShowsReplicas(t *testing.T) {
 	w := apitest.New(t)
 	claim := &corev1.PersistentVolumeClaim{ObjectMeta: metav1.ObjectMeta{Name: "data", Namespace: "default", UID: "c"}}
 	v := storage.ProvisionedVolume{Claim: claim, Node: "n1", UID: "v"}.Object()
-	if err := objecttest.SetVolumeCopies(v, []storage.VolumeReplica{{Node: "n2", At: time.Now().Add(-2 * time.Hour), Bytes: 500, Files: 3}}); err != nil {
-		t.Fatal(err)
-	}
+	w.Put(objecttest.VolumeState(v, storage.VolumeState{Replicas: []storage.VolumeReplica{{Node: "n2", At: time.Now().Add(-2 * time.Hour), Bytes: 500, Files: 3}}}))
 	storage.BindClaim(claim, v)
 	w.Put(v)
 	w.Put(claim)

@@ -182,9 +182,7 @@ func TestStatusReportsVolumeRemains(t *testing.T) {
 	putNode(w, "n3", corev1.ConditionTrue, "")
 	claim := &corev1.PersistentVolumeClaim{ObjectMeta: metav1.ObjectMeta{Name: "data", Namespace: "default", UID: "c"}}
 	v := storage.ProvisionedVolume{Claim: claim, Node: "n3", UID: "v"}.Object()
-	if err := objecttest.SetVolumeQuarantined(v, []storage.QuarantinedData{{Node: "n2", Name: "1", Generation: 1, Since: time.Now()}}); err != nil {
-		t.Fatal(err)
-	}
+	w.Put(objecttest.VolumeState(v, storage.VolumeState{Quarantined: []storage.QuarantinedData{{Node: "n2", Name: "1", Generation: 1, Since: time.Now()}}}))
 	storage.BindClaim(claim, v)
 	w.Put(v)
 	w.Put(claim)

@@ -11,7 +11,6 @@ import (
 	"github.com/skein-dev/skein/agent/api/apitest"
 	"github.com/skein-dev/skein/agent/api/backend"
 	"github.com/skein-dev/skein/agent/object"
-	"github.com/skein-dev/skein/agent/object/storage"
 	"github.com/skein-dev/skein/consensus/state"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 	"github.com/skein-dev/skein/proto/skein/v1/skeinv1connect"
@@ -86,17 +85,6 @@ func TestSurvivalCheckOmitsObjectsThatTheCallerCannotGet(t *testing.T) {
 	_, err := client.CheckSurvival(t.Context(), &skeinv1.CheckSurvivalRequest{Objects: []*skeinv1.ObjectRef{{Kind: "podz", Name: "web"}}})
 	if connect.CodeOf(err) != connect.CodeInvalidArgument {
 		t.Errorf("with an unknown kind: got %v, want InvalidArgument", err)
-	}
-}
-
-func TestVersionReportsVolumeKindsOnceAllNodesHaveThem(t *testing.T) {
-	w := apitest.New(t)
-	for format, want := range map[uint32]bool{storage.FormatThin - 1: false, storage.FormatThin: true} {
-		w.Backend.Cfg.Format = func() uint32 { return format }
-		resp, err := w.Root.Version(t.Context(), &skeinv1.VersionRequest{})
-		if err != nil || resp.GetVolumeKinds() != want {
-			t.Errorf("at format %d: got %v, %v; want VolumeKinds %t", format, resp, err, want)
-		}
 	}
 }
 

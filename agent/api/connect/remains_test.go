@@ -25,12 +25,10 @@ func TestRemainsThatBecameTheVolumeAreNotDeleted(t *testing.T) {
 	v := storage.ProvisionedVolume{Claim: claim, Node: "n2", UID: "v"}.Object()
 	delete(v.Annotations, storage.AnnotationVolumeNew)
 	v.Annotations[storage.AnnotationVolumeFrom] = "owner-1"
-	if err := objecttest.SetVolumeQuarantined(v, []storage.QuarantinedData{
+	w.Put(objecttest.VolumeState(v, storage.VolumeState{Quarantined: []storage.QuarantinedData{
 		{Node: "n2", Name: "owner-1", Generation: 1, Since: time.Now()},
 		{Node: "n3", Name: "owner-2", Generation: 2, Since: time.Now()},
-	}); err != nil {
-		t.Fatal(err)
-	}
+	}}))
 	storage.BindClaim(claim, v)
 	w.Put(v)
 	w.Put(claim)

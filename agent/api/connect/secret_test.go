@@ -165,19 +165,3 @@ func TestNamespacePoliciesGateHostAccess(t *testing.T) {
 		}
 	}
 }
-
-func TestNewKindsRequireFormatUpgrade(t *testing.T) {
-	w := apitest.New(t)
-	format := uint32(object.FormatReleased - 1)
-	w.Server.Cfg.Format = func() uint32 { return format }
-	w.Server.Store = w.Server.NewStore()
-	_, err := w.Apply(apitest.SecretManifest)
-	info := apitest.WantError(t, err, connect.CodeFailedPrecondition, backend.ExitFailed)
-	if !strings.Contains(err.Error(), "the kind Secret") || info.GetHint() == "" {
-		t.Errorf(`Apply() = %v with hint "%s"; want an error that names the kind, and a hint`, err, info.GetHint())
-	}
-	format = object.FormatReleased
-	if _, err := w.Apply(apitest.SecretManifest); err != nil {
-		t.Error(err)
-	}
-}

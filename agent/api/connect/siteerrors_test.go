@@ -72,10 +72,4 @@ func TestReportErrorsAnnotationIsChecked(t *testing.T) {
 	if _, err := w.Apply(reportingIngress("no")); err == nil || !strings.Contains(err.Error(), `must be "true" or "false"`) {
 		t.Errorf("got %v for an invalid value, want the valid ones", err)
 	}
-
-	w.Backend.Cfg.Format = func() uint32 { return ingress.FormatReportErrors - 1 }
-	w.Server.Store = w.Server.NewStore()
-	if _, err := w.Apply(reportingIngress("false")); err == nil || !strings.Contains(err.Error(), "requires stored format 14") {
-		t.Errorf("got %v with nodes of an earlier release, want a refusal", err)
-	}
 }

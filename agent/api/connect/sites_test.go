@@ -225,10 +225,6 @@ func TestListRouters(t *testing.T) {
 	if r := resp.GetRouters()[0]; resp.GetSites() != 1 || r.GetConnections() != 2 || r.GetRequests() != 9 || r.GetErrors() != 3 || len(r.GetListeners()) != 2 {
 		t.Errorf("ListRouters() = %v, want 1 site, 2 connections, 9 requests, 3 errors and 2 listeners", resp)
 	}
-	w.Backend.Cfg.Format = func() uint32 { return ingress.Format - 1 }
-	if _, err := client.ListRouters(t.Context(), &skeinv1.ListRoutersRequest{}); err == nil || !strings.Contains(err.Error(), "older version") {
-		t.Errorf("ListRouters() with an older node = %v, want an error about the older version", err)
-	}
 }
 
 func TestStatusReportsIngressWithoutPods(t *testing.T) {

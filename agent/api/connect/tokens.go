@@ -19,7 +19,6 @@ import (
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/cluster"
 	"github.com/skein-dev/skein/agent/object/printer"
-	"github.com/skein-dev/skein/agent/object/rbac"
 	"github.com/skein-dev/skein/agent/store"
 	"github.com/skein-dev/skein/consensus/state"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
@@ -68,9 +67,6 @@ func (s *Server) scopeUID(req *skeinv1.CreateTokenRequest) (string, error) {
 		return "", nil
 	case backend.ParseRole(req.GetRole()) < backend.RoleView:
 		return "", backend.BadRequest("only tokens with the role view, edit or admin can be limited to a namespace")
-	case s.Cfg.Format != nil && s.Cfg.Format() < rbac.FormatEnforced:
-		return "", backend.Errorf(connect.CodeFailedPrecondition, backend.ExitFailed, `upgrade all nodes (run "skein get nodes -o wide" to see their versions)`,
-			"a token cannot be limited to a namespace while a node is down or runs an older version")
 	}
 	row, _, err := s.Row(&skeinv1.ObjectRef{Kind: object.KindNamespace, Name: req.GetNamespace()})
 	if err != nil {

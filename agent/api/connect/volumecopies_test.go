@@ -33,9 +33,7 @@ func TestRemoveNodeConsidersReplicas(t *testing.T) {
 	claim := &corev1.PersistentVolumeClaim{ObjectMeta: metav1.ObjectMeta{Name: "data", Namespace: "default", UID: "c"}}
 	v := storage.ProvisionedVolume{Claim: claim, Node: "n2", UID: "v"}.Object()
 	delete(v.Annotations, storage.AnnotationVolumeNew)
-	if err := objecttest.SetVolumeCopies(v, []storage.VolumeReplica{{Node: "n3", At: time.Now().Add(-2 * time.Hour), Problem: "it failed"}}); err != nil {
-		t.Fatal(err)
-	}
+	w.Put(objecttest.VolumeState(v, storage.VolumeState{Replicas: []storage.VolumeReplica{{Node: "n3", At: time.Now().Add(-2 * time.Hour), Problem: "it failed"}}}))
 	storage.BindClaim(claim, v)
 	w.Put(v)
 	w.Put(claim)
@@ -101,9 +99,7 @@ func TestGroupFailoverSuggestsOneCommand(t *testing.T) {
 	for _, name := range []string{"data", "log", "other"} {
 		claim := &corev1.PersistentVolumeClaim{ObjectMeta: metav1.ObjectMeta{Name: name, Namespace: "default", UID: types.UID(name)}}
 		v := storage.ProvisionedVolume{Claim: claim, Node: "n2", UID: "v-" + name}.Object()
-		if err := objecttest.SetVolumeCopies(v, []storage.VolumeReplica{{Node: "n3", At: time.Now()}}); err != nil {
-			t.Fatal(err)
-		}
+		w.Put(objecttest.VolumeState(v, storage.VolumeState{Replicas: []storage.VolumeReplica{{Node: "n3", At: time.Now()}}}))
 		storage.BindClaim(claim, v)
 		w.Put(v)
 		w.Put(claim)

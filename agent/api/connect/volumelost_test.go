@@ -1,7 +1,6 @@
 package connect_test
 
 import (
-	"errors"
 	"strings"
 	"testing"
 	"time"
@@ -33,9 +32,7 @@ func TestDataOnLostNodeReportsReplica(t *testing.T) {
 	claim := &corev1.PersistentVolumeClaim{ObjectMeta: metav1.ObjectMeta{Name: "data", Namespace: "default", UID: "c"}}
 	v := storage.ProvisionedVolume{Claim: claim, Node: "n3", UID: "v"}.Object()
 	delete(v.Annotations, storage.AnnotationVolumeNew)
-	if err := objecttest.SetVolumeCopies(v, []storage.VolumeReplica{{Node: "n2", At: time.Date(2026, 3, 1, 12, 0, 0, 0, time.UTC)}}); err != nil {
-		t.Fatal(err)
-	}
+	w.Put(objecttest.VolumeState(v, storage.VolumeState{Replicas: []storage.VolumeReplica{{Node: "n2", At: time.Date(2026, 3, 1, 12, 0, 0, 0, time.UTC)}}}))
 	storage.BindClaim(claim, v)
 	w.Put(v)
 	w.Put(claim)
@@ -66,9 +63,7 @@ func TestEmptyReplicaIsReported(t *testing.T) {
 		claim := &corev1.PersistentVolumeClaim{ObjectMeta: metav1.ObjectMeta{Name: "data", Namespace: "default", UID: "c"}}
 		v := storage.ProvisionedVolume{Claim: claim, Node: "n3", UID: "v"}.Object()
 		delete(v.Annotations, storage.AnnotationVolumeNew)
-		if err := objecttest.SetVolumeCopies(v, []storage.VolumeReplica{{Node: "n2", At: time.Now(), Files: files}}); err != nil {
-			t.Fatal(err)
-		}
+		w.Put(objecttest.VolumeState(v, storage.VolumeState{Replicas: []storage.VolumeReplica{{Node: "n2", At: time.Now(), Files: files}}}))
 		storage.BindClaim(claim, v)
 		w.Put(v)
 		w.Put(claim)
@@ -87,9 +82,7 @@ func TestStatusListsRemainsOnEachNode(t *testing.T) {
 	w.Put(&corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: "n3", UID: "n3"}})
 	claim := &corev1.PersistentVolumeClaim{ObjectMeta: metav1.ObjectMeta{Name: "data", Namespace: "default", UID: "c"}}
 	v := storage.ProvisionedVolume{Claim: claim, Node: "n3", UID: "v"}.Object()
-	if err := objecttest.SetVolumeQuarantined(v, []storage.QuarantinedData{{Node: "n1", Name: "owner-3", Generation: 3}, {Node: "n2", Name: "owner-1", Generation: 1}, {Node: "n2", Name: "owner-0"}}); err != nil {
-		t.Fatal(err)
-	}
+	w.Put(objecttest.VolumeState(v, storage.VolumeState{Quarantined: []storage.QuarantinedData{{Node: "n1", Name: "owner-3", Generation: 3}, {Node: "n2", Name: "owner-1", Generation: 1}, {Node: "n2", Name: "owner-0"}}}))
 	storage.BindClaim(claim, v)
 	w.Put(v)
 	w.Put(claim)
@@ -132,9 +125,7 @@ func TestStatusExplainsRecoveryAfterNodeRemoval(t *testing.T) {
 			w := apitest.New(t)
 			claim := &corev1.PersistentVolumeClaim{ObjectMeta: metav1.ObjectMeta{Name: "data", Namespace: "default", UID: "c"}}
 			v := storage.ProvisionedVolume{Claim: claim, Node: "n9", UID: "v"}.Object()
-			if err := errors.Join(objecttest.SetVolumeCopies(v, tt.copies), objecttest.SetVolumeQuarantined(v, tt.quarantined)); err != nil {
-				t.Fatal(err)
-			}
+			w.Put(objecttest.VolumeState(v, storage.VolumeState{Replicas: tt.copies, Quarantined: tt.quarantined}))
 			storage.BindClaim(claim, v)
 			w.Put(v)
 			w.Put(claim)
@@ -163,9 +154,7 @@ func TestNoFailoverHintWithoutReachableReplica(t *testing.T) {
 	copiedAt := time.Date(2026, 3, 1, 12, 0, 0, 0, time.UTC)
 	claim := &corev1.PersistentVolumeClaim{ObjectMeta: metav1.ObjectMeta{Name: "data", Namespace: "default", UID: "c"}}
 	v := storage.ProvisionedVolume{Claim: claim, Node: "n2", UID: "v"}.Object()
-	if err := objecttest.SetVolumeCopies(v, []storage.VolumeReplica{{Node: "n3", At: copiedAt}, {Node: "n4", At: copiedAt.Add(-time.Hour)}}); err != nil {
-		t.Fatal(err)
-	}
+	w.Put(objecttest.VolumeState(v, storage.VolumeState{Replicas: []storage.VolumeReplica{{Node: "n3", At: copiedAt}, {Node: "n4", At: copiedAt.Add(-time.Hour)}}}))
 	storage.BindClaim(claim, v)
 	w.Put(v)
 	w.Put(claim)

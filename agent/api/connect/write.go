@@ -68,14 +68,11 @@ func (c *ClusterHandler) patch(ctx context.Context, req *skeinv1.PatchRequest, d
 // Delete deletes objects and the objects they own.
 func (c *ClusterHandler) Delete(ctx context.Context, req *skeinv1.DeleteRequest) (*skeinv1.DeleteResponse, error) {
 	if req.GetPropagation() != "" && len(req.GetObjects())+len(req.GetManifest()) == 0 {
-		return &skeinv1.DeleteResponse{PropagationSupported: c.Store.SupportsPropagation()}, nil
+		return &skeinv1.DeleteResponse{PropagationSupported: true}, nil
 	}
 	opt := store.DeleteOptions{
 		Grace:       new(req.GetGraceSeconds()),
 		Propagation: cmp.Or(metav1.DeletionPropagation(req.GetPropagation()), metav1.DeletePropagationBackground),
-	}
-	if opt.Propagation == metav1.DeletePropagationForeground && !c.Store.SupportsPropagation() {
-		opt.Propagation = metav1.DeletePropagationBackground // as in released versions
 	}
 	refs, skipped, err := c.objectsToDelete(ctx, req)
 	if err != nil {

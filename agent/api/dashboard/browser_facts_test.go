@@ -16,7 +16,6 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/skein-dev/skein/agent/object"
-	"github.com/skein-dev/skein/agent/object/cluster"
 	"github.com/skein-dev/skein/agent/object/core"
 	"github.com/skein-dev/skein/agent/object/crd/builtin"
 	"github.com/skein-dev/skein/agent/object/release"
@@ -131,7 +130,7 @@ func TestBrowserShowsAShortOutage(t *testing.T) {
 	// Only the first sample has the problem.
 	problems := []notify.Problem{{ID: "node/n2:" + core.TopicNodeDown, Object: "node/n2", Summary: "node n2 is not ready", Since: time.Now()}}
 	notifier := notify.New(notify.Config{
-		Consensus: f.Consensus, Now: time.Now, Logger: slog.New(slog.DiscardHandler), Format: func() uint32 { return cluster.FormatIncidentLog },
+		Consensus: f.Consensus, Now: time.Now, Logger: slog.New(slog.DiscardHandler),
 		Problems: func(context.Context) ([]notify.Problem, error) {
 			sampled := problems
 			problems = nil

@@ -7,7 +7,6 @@ import (
 	"slices"
 
 	"github.com/skein-dev/skein/agent/object"
-	"github.com/skein-dev/skein/agent/object/ingress"
 	"github.com/skein-dev/skein/consensus/state"
 	"github.com/skein-dev/skein/internal/network/route"
 	"github.com/skein-dev/skein/internal/network/routestats"
@@ -75,9 +74,6 @@ func (c *siteChecker) checkAuth(t *siteTarget, rules []route.Rule) {
 	if len(failures) == 0 {
 		c.checkAuthHost(t, rules)
 	}
-	if c.authNeedsUpgrade(rules) {
-		t.add("login", checkProblem, "%s", authUpgradeText).Hint = `run "skein get nodes -o wide" to see the nodes' versions`
-	}
 }
 
 // checkAuthHost reports an auth-url of the form SERVICE.NAMESPACE that is not a domain either. The
@@ -95,13 +91,4 @@ func (c *siteChecker) checkAuthHost(t *siteTarget, rules []route.Rule) {
 
 	check := t.add("login", checkProblem, "requests get status 503, because %s in auth-url does not resolve as an outside domain", a.Host)
 	check.Hint = "for a Service in namespace " + a.Namespace + ", change auth-url to " + a.URL
-}
-
-const authUpgradeText = "nodes that run an older version respond with status 503, because they do not support auth-url"
-
-// authNeedsUpgrade reports whether some node cannot serve one of the rules. That is only possible
-// for an Ingress that was stored although the router did not support it.
-func (dg *Diagnoser) authNeedsUpgrade(rules []route.Rule) bool {
-	return dg.Cfg.Format != nil && dg.Cfg.Format() < ingress.FormatForwardAuth &&
-		slices.ContainsFunc(rules, func(r route.Rule) bool { return r.Options.ForwardAuth != nil })
 }

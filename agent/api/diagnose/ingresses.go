@@ -38,9 +38,6 @@ func (dg *Diagnoser) summarizeIngresses(o *Overview, ingresses []*state.Row) err
 			return err
 		}
 		summarizeIssues(o, row.Key, report.Issues)
-		if dg.authNeedsUpgrade(rules) {
-			o.add(objectProblem(row.Key, "format", routingName(row.Key)+": "+authUpgradeText))
-		}
 	}
 	return nil
 }

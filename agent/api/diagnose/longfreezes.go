@@ -17,8 +17,7 @@ import (
 
 // addLongFreezes recommends mirroring for the directories whose freezes approach their limit.
 func (dg *Diagnoser) addLongFreezes(o *Overview) {
-	tooOld := dg.Cfg.Format != nil && dg.Cfg.Format() < storage.FormatSnapshots
-	if dg.Cfg.DiskUsage == nil || tooOld {
+	if dg.Cfg.DiskUsage == nil {
 		return
 	}
 

@@ -99,7 +99,7 @@ func (dg *Diagnoser) addMirror(o *Overview, v *mirroredVolume) {
 		return
 	}
 	if primary.GetProblem() != "" {
-		// A volume stays in use if its write-back fails, or a resize in release 0.4.0.
+		// A volume stays in use if its write-back fails.
 		inUse := m.Serving && slices.ContainsFunc(v.pods, core.PodReady)
 		state := "is unavailable"
 		if inUse {

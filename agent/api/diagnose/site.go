@@ -14,7 +14,6 @@ import (
 	"sync"
 	"time"
 
-	"connectrpc.com/connect/v2"
 	networkingv1 "k8s.io/api/networking/v1"
 
 	"github.com/skein-dev/skein/agent/api/backend"
@@ -81,10 +80,6 @@ func (t *siteTarget) add(about string, result skeinv1.SiteCheck_Result, format s
 
 // requireIngress returns an error if this node cannot report on Ingresses.
 func (dg *Diagnoser) requireIngress() error {
-	if dg.Cfg.Format != nil && dg.Cfg.Format() < ingress.Format {
-		return backend.Errorf(connect.CodeFailedPrecondition, backend.ExitFailed, `upgrade all nodes; run "skein status" to see which nodes run an older version`,
-			"some nodes run an older version of skein that does not support Ingress")
-	}
 	return dg.CheckReplicaKind(*object.KindsByName[object.KindIngress])
 }
 

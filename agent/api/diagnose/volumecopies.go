@@ -45,9 +45,6 @@ func (dg *Diagnoser) replicaProblems(others int) (string, error) {
 			all = append(all, copyState)
 		}
 	}
-	if dg.Cfg.Format != nil && dg.Cfg.Format() < storage.FormatVolumeCopies {
-		return "", nil // status already reports the node that runs an older build
-	}
 	return storage.ReplicaProblems(all, others, dg.Cfg.Now()), nil
 }
 

@@ -63,8 +63,6 @@ func (dg *Diagnoser) ineffectiveFailover(v *corev1.PersistentVolume) string {
 	case !exists || core.NodeStatus(node) != "Ready":
 		return "does not fail over automatically, because its Pods had no lease when the node went down and may still be running on " +
 			storage.VolumeNode(v) + "; " + storage.AnnotationOnNodeLoss + " takes effect when that node is back"
-	case dg.Cfg.Format != nil && dg.Cfg.Format() < core.FormatLateLease:
-		return "does not fail over automatically until its Pods are restarted, because they started before " + storage.AnnotationOnNodeLoss + " was set"
 	}
 	return "does not fail over automatically yet: node " + node.Name + " has not confirmed that the Pods run under a lease; if this lasts, restart the Pods"
 }

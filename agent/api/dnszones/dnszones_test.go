@@ -164,8 +164,6 @@ func TestBadZonesAreNotStored(t *testing.T) {
 			t.Errorf("AddZone() = %v, want %q", err, want)
 		}
 	}
-	w.Backend.Cfg.Format = func() uint32 { return 12 }
-	apitest.WantError(t, apitest.ErrorOf(w.dns.AddZone(t.Context(), w.add)), connect.CodeFailedPrecondition, backend.ExitFailed)
 	if stored := w.Consensus.Store(); len(zones.List(stored))+len(stored.List(object.KindSecret, "", "")) > 0 {
 		t.Error("a zone or a token was stored")
 	}

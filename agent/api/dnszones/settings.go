@@ -107,9 +107,6 @@ func (s *Server) UpdateZone(ctx context.Context, req *skeinv1.UpdateZoneRequest)
 func (s *Server) AddZone(ctx context.Context, req *skeinv1.AddZoneRequest) (*skeinv1.AddZoneResponse, error) {
 	name, err := idn.ToASCII(req.GetName())
 	switch {
-	case s.Cfg.Format != nil && s.Cfg.Format() < dnszone.Format:
-		return nil, backend.Errorf(connect.CodeFailedPrecondition, backend.ExitFailed, `upgrade every node ("skein get nodes -o wide" shows their versions)`,
-			"DNS zones require a newer cluster version (stored format %d; the cluster uses format %d); nothing was changed", dnszone.Format, s.Cfg.Format())
 	case err != nil:
 		return nil, backend.BadRequest("%v", err)
 	case len(validation.IsDNS1123Subdomain(name)) > 0:

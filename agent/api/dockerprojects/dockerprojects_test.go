@@ -188,12 +188,6 @@ func TestRefusedRecords(t *testing.T) {
 	}
 }
 
-func TestOlderNodeRefusesAMove(t *testing.T) {
-	w := newWorld(t)
-	w.Server.Cfg.Format = func() uint32 { return cluster.FormatDockerProject - 1 }
-	w.expectError(w.put(record("shop", dockerproject.InPreparing)), connect.CodeFailedPrecondition, "older version")
-}
-
 func TestDockerGetsNoProjectThatStillRuns(t *testing.T) {
 	w := newWorld(t)
 	pod := objecttest.RunningPod("db", "n1")

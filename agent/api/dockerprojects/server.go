@@ -16,7 +16,6 @@ import (
 	"github.com/skein-dev/skein/agent/api/inspection"
 	"github.com/skein-dev/skein/agent/leader/releases"
 	"github.com/skein-dev/skein/agent/object"
-	"github.com/skein-dev/skein/agent/object/cluster"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 	"github.com/skein-dev/skein/proto/skein/v1/skeinv1connect"
 )
@@ -99,10 +98,6 @@ func refusal(hint, format string, args ...any) error {
 func (s *Server) requireLeader() error {
 	if !s.Cfg.Consensus.IsLeader() {
 		return backend.ErrNotLeader
-	}
-	if s.Cfg.Format != nil && s.Cfg.Format() < cluster.FormatDockerProject {
-		return refusal(`upgrade every node first; "skein get nodes -o wide" shows their versions`,
-			"a node runs an older version that cannot move projects from or to Docker")
 	}
 	return nil
 }

@@ -52,13 +52,8 @@ func (s *Server) copyImage(ctx context.Context, node string, img object.ImageSpe
 		return s.Cfg.ImageManager.Copy(ctx, img, sources)
 	}
 	_, err := s.Cfg.Peers.Images(node).CopyImage(ctx, &skeinv1.CopyImageRequest{Image: ImageMessage(img), Sources: sources})
-	switch {
-	case err == nil:
+	if err == nil {
 		return nil
-	case connect.CodeOf(err) == connect.CodeUnimplemented:
-		// Do not fall back to PullHere: a node that has not seen the Image yet would query a
-		// registry.
-		return errors.New("the node runs an older version; upgrade it")
 	}
 	return errors.New(s.ErrorText(ctx, s.Unreachable(node, err)))
 }

@@ -95,7 +95,7 @@ func (s *Server) requestedRule(req *skeinv1.ExpireImagesRequest) (*expiryRule, e
 	case set.GetOlderThanMs() < 0 || set.GetOlderThanMs() > math.MaxInt64/int64(time.Millisecond):
 		return nil, backend.BadRequest("the minimum age is out of range")
 	}
-	return &expiryRule{Keep: set.GetKeep(), OlderThan: time.Duration(set.GetOlderThanMs()) * time.Millisecond}, s.requireFormat("expiry rules")
+	return &expiryRule{Keep: set.GetKeep(), OlderThan: time.Duration(set.GetOlderThanMs()) * time.Millisecond}, nil
 }
 
 // selectRepositories returns the named repository. If name is empty and not required, it returns

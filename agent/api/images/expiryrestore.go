@@ -62,7 +62,7 @@ func (s *Server) RestorePushTimes(ctx context.Context, saved []*object.Image) er
 // to keep those.
 func (s *Server) RestoreExpiryRules(ctx context.Context, saved []*object.Image) error {
 	all, err := repositories(s.Cfg.Consensus.Store())
-	if err != nil || s.Cfg.Format != nil && s.Cfg.Format() < object.FormatNamespaceImages {
+	if err != nil {
 		return err
 	}
 	digests := map[string]bool{}

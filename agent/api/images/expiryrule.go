@@ -68,7 +68,7 @@ func repositories(store *state.Store) (map[string]repository, error) {
 	return out, nil
 }
 
-// pushedAt returns the time of a tag's latest push. Older builds recorded only the first one.
+// pushedAt returns the time of a tag's latest push. It defaults to the first push.
 func pushedAt(img *object.Image) time.Time {
 	if at := kind.JSONAnnotation[time.Time](img, annotationPushed); at != nil {
 		return *at

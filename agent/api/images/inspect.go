@@ -36,11 +36,6 @@ func (c *imageHandler) InspectImage(ctx context.Context, req *skeinv1.InspectIma
 	if !c.Cfg.Consensus.IsLeader() {
 		return nil, backend.ErrNotLeader
 	}
-	// Respond as older builds do, so that a Compose project is converted the same way whichever
-	// node is the leader.
-	if c.Cfg.Format != nil && c.Cfg.Format() < object.FormatCompose {
-		return nil, backend.Errorf(connect.CodeUnimplemented, backend.ExitFailed, "upgrade all nodes", "some nodes run an older version that cannot inspect images")
-	}
 	ref, err := c.Cfg.ImageManager.Familiar(req.GetReference())
 	if err != nil {
 		return nil, backend.BadRequest("%v", err)

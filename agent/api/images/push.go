@@ -101,9 +101,6 @@ func (s *Server) pushedAs(in scope, name string) (string, error) {
 	if err != nil && in == "" {
 		return "", backend.Errorf(connect.CodeInvalidArgument, backend.ExitFailed, "", "push: invalid image name %q", name)
 	}
-	if owner, _ := object.SplitImage(ref); err == nil && owner != "" {
-		err = s.requireFormat("the images of a namespace")
-	}
 	return ref, err
 }
 

@@ -74,11 +74,3 @@ func (in scope) filter(list []*skeinv1.ImageEntry) []*skeinv1.ImageEntry {
 	}
 	return slices.DeleteFunc(list, func(e *skeinv1.ImageEntry) bool { return len(e.GetReferences()) == 0 })
 }
-
-// requireFormat rejects a feature that a node of an older version would misread.
-func (s *Server) requireFormat(feature string) error {
-	if s.Cfg.Format != nil && s.Cfg.Format() < object.FormatNamespaceImages {
-		return backend.Errorf(connect.CodeFailedPrecondition, backend.ExitFailed, "upgrade all nodes", "some nodes run an older version that does not support %s", feature)
-	}
-	return nil
-}

@@ -127,16 +127,6 @@ func TestNamespaceImageInUseIsNotRemoved(t *testing.T) {
 	apitest.WantError(t, err, connect.CodeFailedPrecondition, backend.ExitUnsafe)
 }
 
-func TestNamespaceImagesNeedAllNodesUpgraded(t *testing.T) {
-	w := apitest.New(t)
-	shop := tokenClient(w, "edit", "shop")
-	w.Backend.Cfg.Format = func() uint32 { return object.FormatNamespaceImages - 1 }
-	apitest.WantError(t, beginPush(w, shop, "", "web:1", 1)(), connect.CodeFailedPrecondition, backend.ExitFailed)
-	mustPush(w, imageClient(w), "web:1", 1)
-	_, err := imageClient(w).ExpireImages(t.Context(), &skeinv1.ExpireImagesRequest{Repository: "web", Set: &skeinv1.ImageExpiry{Keep: 1}})
-	apitest.WantError(t, err, connect.CodeFailedPrecondition, backend.ExitFailed)
-}
-
 // A node may store its copy of an image under the name that is being removed.
 func TestRemovalKeepsImageWithAnotherName(t *testing.T) {
 	w := apitest.New(t)

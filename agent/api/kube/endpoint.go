@@ -177,9 +177,6 @@ func (e *endpoint) storedHandler(verb string) (http.HandlerFunc, error) {
 	case "list", "watch":
 		return handlers.ListResource(all, all, e.readScope(), verb == "watch", minWatchTimeout), nil
 	}
-	if err := e.server.checkFormat(); err != nil {
-		return nil, err
-	}
 	admit := e.server.cfg.Admission
 	switch verb {
 	case "delete":

@@ -83,16 +83,6 @@ func TestEphemeralContainerLeavesPodWritable(t *testing.T) {
 	}
 }
 
-func TestPodSubresourcesRequireFormat(t *testing.T) {
-	w := apitest.New(t)
-	w.MustApply(sizedPod)
-	w.Backend.Cfg.Format = func() uint32 { return 12 }
-	w.Backend.Store = w.Backend.NewStore()
-	k := w.Kube("")
-	addEphemeral(k, "").Want(403, "stored format 13")
-	resizeCPU(k, "300m").Want(403, "stored format 13")
-}
-
 func TestResizeObeysQuota(t *testing.T) {
 	w := apitest.New(t)
 	w.MustApply(sizedPod + "\n---\n{apiVersion: v1, kind: ResourceQuota, metadata: {name: q}, spec: {hard: {requests.cpu: 500m}}}")

@@ -31,24 +31,6 @@ import (
 	"github.com/skein-dev/skein/consensus/state"
 )
 
-// writeFormat is the stored format that writes through this API require. Older builds know neither
-// finalizers nor Kubernetes' field ownership.
-const writeFormat = 12
-
-func (s *Server) checkFormat() error {
-	cfg := s.cfg.Backend.Cfg
-	if cfg.Format == nil || cfg.Format() >= writeFormat {
-		return nil
-	}
-	text := "the Kubernetes API is read-only until every node is upgraded; finish the upgrade"
-	if cfg.FormatHeldBack != nil {
-		if nodes := cfg.FormatHeldBack(); nodes != "" {
-			text += " (" + nodes + ")"
-		}
-	}
-	return retryable(apierrors.NewServiceUnavailable(text))
-}
-
 func (s *Server) writer(ctx context.Context) store.Writer {
 	by := s.cfg.Backend.Writer(ctx).From(store.FromKubernetes)
 	by.Conventions = store.KubernetesConventions

@@ -303,14 +303,6 @@ func TestLargeBodyIsRefusedEarly(t *testing.T) {
 	}
 }
 
-func TestWritesWaitForUpgrade(t *testing.T) {
-	w := apitest.New(t)
-	w.Backend.Cfg.Format = func() uint32 { return 11 }
-	k := w.Kube("")
-	k.Do("POST", configMaps, `metadata: {name: a}`).Want(503, "finish the upgrade")
-	k.Do("GET", configMaps, "").Want(200)
-}
-
 func TestErrorsHideOtherNamespaces(t *testing.T) {
 	w := apitest.New(t)
 	root := w.Kube("")

@@ -82,7 +82,7 @@ func TestOnlyVotersCommandHosts(t *testing.T) {
 }
 
 func TestStartReboot(t *testing.T) {
-	w, c := newWorld(t)
+	_, c := newWorld(t)
 	start := func(req *skeinv1.StartRebootRequest, want string) {
 		t.Helper()
 		resp, err := c.StartReboot(t.Context(), req)
@@ -96,8 +96,6 @@ func TestStartReboot(t *testing.T) {
 	start(&skeinv1.StartRebootRequest{Id: "first"}, "first")
 	start(&skeinv1.StartRebootRequest{Id: "first"}, "first") // the response was lost
 	start(&skeinv1.StartRebootRequest{Id: "second"}, "a cluster reboot is in progress")
-	w.Backend.Cfg.Format = func() uint32 { return cluster.FormatMaintenance - 1 }
-	start(&skeinv1.StartRebootRequest{Id: "second"}, "before 0.4.0")
 }
 
 func TestSetRebootWindow(t *testing.T) {

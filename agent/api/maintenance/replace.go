@@ -49,18 +49,11 @@ func (s *Server) ReplaceMirrorProcesses(ctx context.Context, req *skeinv1.Replac
 // mirror processes. Clients retry the errors that pass within seconds, as they do after an upgrade.
 func (s *Server) checkReplaceable(p *plan) error {
 	for _, name := range p.Names() {
-		switch report := p.Nodes[name].Report; {
-		case report.GetFormat() < cluster.FormatReplacement:
-			return refusal(`upgrade every node first; "skein get nodes -o wide" shows their versions`,
-				"node %s runs %s, which cannot replace its mirror process", name, report.GetVersion())
-		case report.GetMirrorProcessUnknown():
+		if p.Nodes[name].Report.GetMirrorProcessUnknown() {
 			return notYet("node " + name + " is connecting to its mirror process")
 		}
 	}
 
-	if s.Cfg.Format != nil && s.Cfg.Format() < cluster.FormatReplacement {
-		return notYet("the cluster has not switched to the new stored format yet")
-	}
 	return nil
 }
 

@@ -18,6 +18,7 @@ import (
 	"github.com/skein-dev/skein/agent/object/cluster"
 	"github.com/skein-dev/skein/agent/object/core"
 	"github.com/skein-dev/skein/agent/object/storage"
+	"github.com/skein-dev/skein/internal/protocol/compat"
 	"github.com/skein-dev/skein/internal/storage/mirrorstate"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
@@ -34,7 +35,7 @@ func (h reportingHost) Inspect(context.Context, *skeinv1.InspectHostRequest) (*s
 
 // withOldProcess gives n1 an old mirror process, and returns its report.
 func withOldProcess(w *apitest.World) *skeinv1.HostReport {
-	report := &skeinv1.HostReport{Node: "n1", Format: cluster.FormatReplacement, OldMirrorProcess: "v0.4.0"}
+	report := &skeinv1.HostReport{Node: "n1", Format: compat.Format, OldMirrorProcess: "v0.4.0"}
 	w.Server.Maintenance.Host = reportingHost{report: report}
 	return report
 }
@@ -73,25 +74,14 @@ func TestReplacementPlan(t *testing.T) {
 	}
 }
 
-func TestReplacementNeedsSupport(t *testing.T) {
-	for want, tt := range map[string]struct {
-		change func(*apitest.World, *skeinv1.HostReport)
-		code   connect.Code
-	}{
-		"cannot replace its mirror process": {func(_ *apitest.World, r *skeinv1.HostReport) { r.Format-- }, connect.CodeFailedPrecondition},
-		"is connecting":                     {func(_ *apitest.World, r *skeinv1.HostReport) { r.MirrorProcessUnknown = true }, connect.CodeUnavailable},
-		"new stored format": {func(w *apitest.World, _ *skeinv1.HostReport) {
-			w.Backend.Cfg.Format = func() uint32 { return cluster.FormatReplacement - 1 }
-		}, connect.CodeUnavailable},
-	} {
-		t.Run(want, func(t *testing.T) {
-			w, c := newWorld(t)
-			tt.change(w, withOldProcess(w))
-			_, err := c.ReplaceMirrorProcesses(t.Context(), &skeinv1.ReplaceMirrorProcessesRequest{Id: "a"})
-			if connect.CodeOf(err) != tt.code || !strings.Contains(fmt.Sprint(err), want) {
-				t.Errorf("got %v, want %v with %q", err, tt.code, want)
-			}
-		})
+func TestReplacementWaitsUntilTheProcessIsKnown(t *testing.T) {
+	t.Parallel()
+	w, c := newWorld(t)
+	withOldProcess(w).MirrorProcessUnknown = true
+
+	_, err := c.ReplaceMirrorProcesses(t.Context(), &skeinv1.ReplaceMirrorProcessesRequest{Id: "a"})
+	if connect.CodeOf(err) != connect.CodeUnavailable || !strings.Contains(fmt.Sprint(err), "is connecting") {
+		t.Errorf("got %v, want an error that clients retry", err)
 	}
 }
 

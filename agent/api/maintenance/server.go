@@ -10,7 +10,6 @@ import (
 	"connectrpc.com/connect/v2"
 
 	"github.com/skein-dev/skein/agent/api/backend"
-	"github.com/skein-dev/skein/agent/object/cluster"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 	"github.com/skein-dev/skein/proto/skein/v1/skeinv1connect"
 )
@@ -47,9 +46,6 @@ func (s *Server) RegisterPeer(server *connect.Server) {
 func (s *Server) requireLeader() error {
 	if !s.Cfg.Consensus.IsLeader() {
 		return backend.ErrNotLeader
-	}
-	if s.Cfg.Format != nil && s.Cfg.Format() < cluster.FormatMaintenance {
-		return refusal(`upgrade every node over SSH with "skein cluster up HOST…"`, "a node runs a release before 0.4.0, or has just been upgraded from one")
 	}
 	return nil
 }

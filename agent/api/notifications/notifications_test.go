@@ -33,9 +33,6 @@ func TestTargets(t *testing.T) {
 	w.Backend.Cfg.DialOutward = (&net.Dialer{}).DialContext
 	add := &skeinv1.AddNotificationTargetRequest{Name: "ops", Type: "slack", Url: server.URL + "/hunter1"}
 
-	w.Backend.Cfg.Format = func() uint32 { return 11 }
-	apitest.WantError(t, apitest.ErrorOf(client.AddNotificationTarget(ctx, add)), connect.CodeFailedPrecondition, backend.ExitFailed)
-	w.Backend.Cfg.Format = nil
 	token, err := w.Root.CreateToken(ctx, &skeinv1.CreateTokenRequest{Role: "edit"})
 	if err != nil {
 		t.Fatal(err)

@@ -59,11 +59,3 @@ func (s *Server) Send(ctx context.Context, t *cluster.NotificationTarget, m *del
 	}
 	return target.Send(ctx, s.Cfg.DialOutward, m)
 }
-
-func (s *Server) requireFormat() error {
-	if s.Cfg.Format != nil && s.Cfg.Format() < cluster.FormatNotifications {
-		return backend.Errorf(connect.CodeFailedPrecondition, backend.ExitFailed, `upgrade every node ("skein get nodes -o wide" shows their versions)`,
-			"notifications require a newer cluster version (stored format %d; the cluster uses format %d); nothing was changed", cluster.FormatNotifications, s.Cfg.Format())
-	}
-	return nil
-}

@@ -28,9 +28,6 @@ const (
 
 // SilenceNotifications creates, replaces or ends a silence. It also deletes expired silences.
 func (s *Server) SilenceNotifications(ctx context.Context, req *skeinv1.SilenceNotificationsRequest) (*skeinv1.SilenceNotificationsResponse, error) {
-	if err := s.requireFormat(); err != nil {
-		return nil, err
-	}
 	if req.GetSeconds() < 0 || req.GetSeconds() > maxSilenceSeconds {
 		return nil, backend.BadRequest("a silence can last at most one year")
 	}

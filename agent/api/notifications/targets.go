@@ -29,9 +29,6 @@ const (
 
 // AddNotificationTarget stores a target and its Secret in one transaction.
 func (s *Server) AddNotificationTarget(ctx context.Context, req *skeinv1.AddNotificationTargetRequest) (*skeinv1.AddNotificationTargetResponse, error) {
-	if err := s.requireFormat(); err != nil {
-		return nil, err
-	}
 	if err := s.inheritSettings(req); err != nil {
 		return nil, err
 	}

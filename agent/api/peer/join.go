@@ -18,9 +18,9 @@ import (
 	"github.com/skein-dev/skein/agent/auth/identity"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/core"
-	"github.com/skein-dev/skein/agent/object/networking"
 	"github.com/skein-dev/skein/consensus"
 	"github.com/skein-dev/skein/consensus/state"
+	"github.com/skein-dev/skein/internal/protocol/compat"
 	logv1 "github.com/skein-dev/skein/proto/log/v1"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
@@ -119,10 +119,11 @@ func (s *Server) Enroll(ctx context.Context, req *skeinv1.JoinRequest) (*skeinv1
 	if err != nil {
 		return nil, backend.BadRequest("invalid address %q: %v", req.GetAdvertise(), err)
 	}
-	// Earlier releases send no format. They would route the default ranges.
-	if format, _ := strconv.ParseUint(req.GetFormatVersion(), 10, 32); req.GetToken() != "" && format < networking.FormatRanges && s.Cfg.Cluster.Ranges != (networking.Ranges{}) {
-		return nil, backend.Errorf(connect.CodeInvalidArgument, backend.ExitUsage, "install the cluster's version of skein on this node",
-			"this version of skein does not support the address ranges of the cluster")
+	if req.GetToken() != "" {
+		format, _ := strconv.ParseUint(req.GetFormatVersion(), 10, 32) // 0 for a build that sends none
+		if err := compat.Check(compat.Node, "this node", uint32(format)); err != nil {
+			return nil, backend.Errorf(connect.CodeInvalidArgument, backend.ExitUsage, "install the cluster's version of skein on it", "%v", err)
+		}
 	}
 	if req.GetToken() == "" {
 		err = s.attest(req.GetName(), identity.Fingerprint(key))

@@ -11,9 +11,7 @@ import (
 	"github.com/skein-dev/skein/agent/api/backend"
 	"github.com/skein-dev/skein/agent/auth/authz"
 	"github.com/skein-dev/skein/agent/object"
-	"github.com/skein-dev/skein/agent/object/cluster"
 	"github.com/skein-dev/skein/agent/object/podsecurity"
-	"github.com/skein-dev/skein/agent/store"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 	"github.com/skein-dev/skein/proto/skein/v1/skeinv1connect"
 )
@@ -101,17 +99,6 @@ func TestProjectTokenCannotEscapeItsLimits(t *testing.T) {
 			create := w.previewer("edit", "shop")
 			w.wantRefusal(want, func() error { return create("shop-pr", "shop") })
 		})
-	}
-}
-
-func TestProjectTokenNeedsUpgradedCluster(t *testing.T) {
-	w := newWorld(t)
-	format := func() uint32 { return cluster.FormatPreviewAccess - 1 }
-	old := store.New(store.Config{Log: w.Consensus, Format: format, Now: w.Backend.Cfg.Now, UID: w.Backend.Cfg.UID})
-
-	_, _, err := old.SetCopy(t.Context(), store.Cluster("n1"), store.CopySettings{Project: "shop-pr", Source: "shop", ByProjectToken: true})
-	if err == nil || !strings.Contains(err.Error(), "older version") {
-		t.Errorf("got %v, want a refusal", err)
 	}
 }
 

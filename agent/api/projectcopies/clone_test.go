@@ -14,7 +14,6 @@ import (
 
 	"github.com/skein-dev/skein/agent/api/volumes"
 	"github.com/skein-dev/skein/agent/object"
-	"github.com/skein-dev/skein/agent/object/release"
 	"github.com/skein-dev/skein/agent/object/storage"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
@@ -121,9 +120,8 @@ func TestFilesAreCopiedIfBlocksCannotBe(t *testing.T) {
 		wantArchives int
 		wantReason   string
 	}{
-		"old process": {func(w *cloneWorld) { w.unsupported = true }, 2, "the node cannot copy the blocks"},
-		"old cluster": {func(w *cloneWorld) { w.Backend.Cfg.Format = func() uint32 { return release.RunFormat - 1 } }, 2, "older version"},
-		"directory":   {func(w *cloneWorld) { w.setSource("wal", storage.Ownership{Generation: 1}) }, 1, "claim wal has no mirrored volume"},
+		"refused":   {func(w *cloneWorld) { w.unsupported = true }, 2, "the node cannot copy the blocks"},
+		"directory": {func(w *cloneWorld) { w.setSource("wal", storage.Ownership{Generation: 1}) }, 1, "claim wal has no mirrored volume"},
 		"smaller claim": {func(w *cloneWorld) {
 			w.setSource("uploads", storage.Ownership{Generation: 1, Mirrored: true, Thin: true, DeviceSize: 2 * gib})
 		}, 1, "smaller limit"},

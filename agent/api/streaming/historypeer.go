@@ -195,7 +195,7 @@ func (s *Server) readArchives(ctx context.Context, req *skeinv1.ReadHistoryReque
 			switch {
 			case err == nil:
 			case connect.CodeOf(err) == connect.CodeUnimplemented:
-				f.fail(node, "older version without an archive")
+				f.fail(node, "no archive")
 			case backend.HasCode(err, connect.CodeFailedPrecondition), connect.CodeOf(err) == connect.CodeFailedPrecondition:
 				f.fail(node, s.ErrorText(ctx, err))
 			default:

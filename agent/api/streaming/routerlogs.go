@@ -82,7 +82,7 @@ func (h routerLogHandler) readRouterLog(ctx context.Context, node string, req *s
 		&http.Client{Transport: h.Cfg.Peers.Transport()}, "http://"+node, connecthttp.WithReadMaxBytes(maxRouterLogBytes))))
 	remote, err := client.NodeRouterLogs(ctx, req)
 	if err != nil {
-		return h.routerLogError(node, err)
+		return h.Unreachable(node, err)
 	}
 	defer func() { _ = remote.Close() }()
 	for {
@@ -91,17 +91,10 @@ func (h routerLogHandler) readRouterLog(ctx context.Context, node string, req *s
 			return nil
 		}
 		if err != nil {
-			return h.routerLogError(node, err)
+			return h.Unreachable(node, err)
 		}
 		if err := sendLines(msg.GetLines()); err != nil {
 			return err
 		}
 	}
-}
-
-func (h routerLogHandler) routerLogError(node string, err error) error {
-	if connect.CodeOf(err) == connect.CodeUnimplemented {
-		return backend.Errorf(connect.CodeFailedPrecondition, backend.ExitFailed, "upgrade the node", "node %s runs an older version that has no router", node)
-	}
-	return h.Unreachable(node, err)
 }

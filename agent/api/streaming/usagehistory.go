@@ -6,7 +6,6 @@ import (
 	"slices"
 	"sync"
 
-	"connectrpc.com/connect/v2"
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/labels"
 
@@ -103,9 +102,8 @@ func (s *Server) usageHistoryOf(ctx context.Context, node string, health backend
 	case health.State == "dead":
 		return nil, "the node is down"
 	default:
-		if out, err = s.Cfg.Peers.Inside(node).NodeUsageHistory(ctx, query); connect.CodeOf(err) == connect.CodeUnimplemented {
-			return nil, "its version of skein keeps no history"
-		} else if err != nil {
+		out, err = s.Cfg.Peers.Inside(node).NodeUsageHistory(ctx, query)
+		if err != nil {
 			err = s.Unreachable(node, err)
 		}
 	}

@@ -52,11 +52,7 @@ func (r *Recorder) Used(t *object.Token) {
 }
 
 func (r *Recorder) isOutdated(t *object.Token) bool {
-	cfg := &r.server.Cfg
-	if cfg.Now().Sub(t.LastUsed).Abs() < cluster.TokenUseInterval {
-		return false
-	}
-	return cfg.Format == nil || cfg.Format() >= cluster.FormatTokenUse
+	return r.server.Cfg.Now().Sub(t.LastUsed).Abs() >= cluster.TokenUseInterval
 }
 
 // Run records the uses until ctx is done.

@@ -134,21 +134,6 @@ func (s *Server) StoreVolume(ctx context.Context, node string, req *skeinv1.Stor
 		return nil, err
 	}
 	out.Notices = append(out.Notices, notices...)
-	if len(out.GetOthers()) == len(req.GetOthers()) {
-		return out, nil
-	}
-	// An older build backed up only the first volume.
-	out.Others = nil
-	out.Notices = append(out.Notices, "node "+node+" runs an older version, so the claims in the group were backed up one at a time and may be inconsistent")
-	for _, other := range req.GetOthers() {
-		resp, err := s.storeOn(ctx, node, &skeinv1.StoreVolumeRequest{
-			Source: other.GetSource(), Target: other.GetTarget(), Id: req.GetId(), Full: req.GetFull(), KeepMs: req.GetKeepMs(),
-		})
-		if err != nil {
-			return nil, err
-		}
-		out.Others = append(out.Others, resp)
-	}
 	return out, nil
 }
 

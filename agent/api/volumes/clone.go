@@ -14,7 +14,6 @@ import (
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/cluster"
 	"github.com/skein-dev/skein/agent/object/core"
-	"github.com/skein-dev/skein/agent/object/release"
 	"github.com/skein-dev/skein/agent/object/storage"
 	"github.com/skein-dev/skein/agent/store"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
@@ -160,10 +159,6 @@ func (c *projectClone) logFileCopy(g *groupCopy, node, reason string) {
 // whyNotClone returns "" if each claim of a group may get a copy of its source's image on a node, and
 // otherwise the reason.
 func (c *projectClone) whyNotClone(g *groupCopy, node string) (string, error) {
-	if c.Cfg.Format != nil && c.Cfg.Format() < release.RunFormat {
-		return "a node runs an older version", nil
-	}
-
 	n, exists := c.Node(node)
 	switch {
 	case !exists:

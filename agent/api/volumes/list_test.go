@@ -42,9 +42,7 @@ func TestListVolumes(t *testing.T) {
 	data := claim("data")
 	copiedAt := time.Unix(1_800_000_000, 0)
 	v := storage.ProvisionedVolume{Claim: data, Node: "n1", UID: "v"}.Object()
-	if err := objecttest.SetVolumeCopies(v, []storage.VolumeReplica{{Node: "n2", At: copiedAt, Bytes: 500}}); err != nil {
-		t.Fatal(err)
-	}
+	w.Put(objecttest.VolumeState(v, storage.VolumeState{Replicas: []storage.VolumeReplica{{Node: "n2", At: copiedAt, Bytes: 500}}}))
 	storage.BindClaim(data, v)
 	pod := &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Name: "db", Namespace: "default", UID: "p"}}
 	pod.Spec.Volumes = []corev1.Volume{{Name: "d", VolumeSource: corev1.VolumeSource{PersistentVolumeClaim: &corev1.PersistentVolumeClaimVolumeSource{ClaimName: "data"}}}}

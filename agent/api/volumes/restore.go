@@ -88,7 +88,7 @@ func (s *Server) RestoreClaims(ctx context.Context, start *skeinv1.RestoreVolume
 		}
 		return nil, err
 	}
-	if len(stranded) > 0 && start.NodeIsOff != nil { // older clients do not have the flag
+	if len(stranded) > 0 && start.NodeIsOff != nil {
 		return nil, backend.Errorf(connect.CodeFailedPrecondition, backend.ExitUnsafe, "if the node is off and will stay off, add --node-is-off",
 			"%s; nothing was changed", strandedText(stranded[0]))
 	}

@@ -78,9 +78,6 @@ func (s *Server) WriteArchive(ctx context.Context, req *skeinv1.SaveVolumeReques
 	saved.Group = append([]string{req.GetClaim()}, names...)
 	if len(saved.GetOthers()) < len(others) {
 		notice := fmt.Sprintf("only %s was saved, but its Pods also use %s; backups from different points in time may be inconsistent", req.GetClaim(), strings.Join(names, ", "))
-		if len(archive.GetOthers()) > 0 {
-			notice += fmt.Sprintf(". Node %s runs an older version: upgrade it to save the claims together", node)
-		}
 		saved.Notices = append(saved.Notices, notice)
 	}
 	return saved, nil

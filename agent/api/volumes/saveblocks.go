@@ -84,13 +84,7 @@ func (s *Server) remoteBlocks(ctx context.Context, node string, first *blocksReq
 		return s.Unreachable(node, err)
 	}
 	defer func() { _ = remote.Close() }() // the result is already decided
-	return r.receiveAll(remote, first, func(err error) error {
-		if connect.CodeOf(err) == connect.CodeUnimplemented {
-			return backend.Errorf(connect.CodeFailedPrecondition, backend.ExitFailed, "upgrade the node, or omit --incremental",
-				"node %s runs an older version, which cannot create incremental backups", node)
-		}
-		return s.Unreachable(node, err)
-	})
+	return r.receiveAll(remote, first, func(err error) error { return s.Unreachable(node, err) })
 }
 
 // A stream is one end of ArchiveVolumeBlocks.

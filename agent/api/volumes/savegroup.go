@@ -19,15 +19,7 @@ func (s *Server) WriteGroup(ctx context.Context, group backupsource.Group, w io.
 		return nil, err
 	}
 
-	saved, err := s.archiveLive(ctx, volume, req, w)
-	if err != nil {
-		return nil, err
-	}
-	if len(saved.GetOthers()) < len(req.GetOthers()) {
-		saved.Notices = append(saved.Notices, "node "+storage.VolumeNode(volume)+" runs an older version, and saves the claims of a Pod "+
-			"at different points in time; upgrade it to save them together")
-	}
-	return saved, nil
+	return s.archiveLive(ctx, volume, req, w)
 }
 
 // groupRequest returns the request for the data of a group, and the volume of its main claim.

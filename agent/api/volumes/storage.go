@@ -9,7 +9,6 @@ import (
 	"sync"
 	"time"
 
-	"connectrpc.com/connect/v2"
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/skein-dev/skein/agent/api/backend"
@@ -346,9 +345,6 @@ func (s *Server) usageOf(ctx context.Context, node string) (*skeinv1.VolumeUsage
 		return s.Cfg.Volumes.VolumeUsage(ctx, nil)
 	}
 	resp, err := s.Cfg.Peers.Storage(node).VolumeUsage(ctx, &skeinv1.VolumeUsageRequest{})
-	if connect.CodeOf(err) == connect.CodeUnimplemented {
-		return &skeinv1.VolumeUsageResponse{}, nil // an older build
-	}
 	if err != nil {
 		return nil, s.Unreachable(node, err)
 	}

@@ -2,7 +2,6 @@ package volumes
 
 import (
 	"context"
-	"errors"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -48,11 +47,12 @@ func onStuckDisk(t *testing.T) (*Server, *corev1.PersistentVolume, func(corev1.N
 	node := &corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: "n1", UID: "n1"}}
 	claim := &corev1.PersistentVolumeClaim{ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: "data", UID: "c"}}
 	v := storage.ProvisionedVolume{Claim: claim, Node: "n1", UID: "v"}.Object()
-	if err := errors.Join(objecttest.SetVolumeCopies(v, []storage.VolumeReplica{{Node: "n2", At: time.Unix(1, 0)}}), objecttest.SetVolumeMove(v, &storage.VolumeMove{To: "n2"})); err != nil {
-		t.Fatal(err)
-	}
+	moving := objecttest.VolumeState(v, storage.VolumeState{
+		Replicas: []storage.VolumeReplica{{Node: "n2", At: time.Unix(1, 0)}},
+		Move:     &storage.VolumeMove{To: "n2"},
+	})
 	storage.BindClaim(claim, v)
-	put(node, claim, v)
+	put(node, claim, v, moving)
 	s := New(&backend.Server{Cfg: backend.Config{Name: "n1", Consensus: staticConsensus{store: store}, Copies: copyingNode{}}})
 	return s, v, func(condition corev1.NodeConditionType, reason string) {
 		changed := node.DeepCopy()

@@ -56,7 +56,7 @@ func (t *moveTransfer) describe(ctx context.Context, v *corev1.PersistentVolume,
 
 	req := &skeinv1.GetReadProgressRequest{Volume: v.Spec.CSI.VolumeHandle, ReplicaNode: move.To}
 	progress, err := t.readProgressOn(callCtx, storage.VolumeNode(v), req)
-	if err != nil { // release 0.5.0 lacks the call
+	if err != nil {
 		return ""
 	}
 	if progress.GetBytesRead() == 0 {

@@ -138,12 +138,10 @@ func (s *Server) verifier(m *object.BackupMember) string {
 func (s *Server) verifyOn(ctx context.Context, node string, req *skeinv1.VerifyStoredRequest) (*skeinv1.VerifyBackupResponse, error) {
 	if node != s.Cfg.Name {
 		out, err := s.nodeBackups(node).VerifyStored(ctx, req)
-		if err == nil {
-			return out, nil
-		}
-		if connect.CodeOf(err) != connect.CodeUnimplemented { // an older build
+		if err != nil {
 			return nil, s.Unreachable(node, err)
 		}
+		return out, nil
 	}
 	out, err := s.Cfg.Backups.Verify(ctx, req)
 	if err != nil {

@@ -229,11 +229,7 @@ func removeTempFiles(dir string) error {
 	if err != nil {
 		return err
 	}
-	older, err := filepath.Glob(filepath.Join(dir, "*.new-*")) // written by older builds
-	if err != nil {
-		return err
-	}
-	for _, path := range append(temps, older...) {
+	for _, path := range temps {
 		if err := os.Remove(path); err != nil {
 			return err
 		}

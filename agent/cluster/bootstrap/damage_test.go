@@ -9,13 +9,13 @@ import (
 	"testing"
 	"time"
 
-	"github.com/skein-dev/skein/agent/object"
+	"github.com/skein-dev/skein/internal/protocol/compat"
 )
 
 func TestLostIdentityIsFatalAndCreatesNoCluster(t *testing.T) {
 	for _, lost := range []string{"*", "identity.json*", "node.key*", "sealing.key*"} {
 		e := Enrollment{
-			DataDir: t.TempDir(), Name: "n1", Format: object.FormatNewest, Init: true, Now: time.Now, Logger: slog.New(slog.DiscardHandler),
+			DataDir: t.TempDir(), Name: "n1", Format: compat.Format, Init: true, Now: time.Now, Logger: slog.New(slog.DiscardHandler),
 		}
 		if _, err := e.Identity(t.Context()); err != nil {
 			t.Fatal(err)

@@ -29,7 +29,7 @@ import (
 const (
 	FormatAnnotation = "skein.dev/format"
 	formatFile       = "format"
-	firstFormat      = object.FormatReleased // assumed if no format is recorded
+	firstFormat      = 4 // of the first release, which recorded none
 	raiseInterval    = 5 * time.Second
 )
 
@@ -109,7 +109,9 @@ type Format struct {
 	// SupportedBy returns the newest format that another node supports, and whether that node is
 	// alive.
 	SupportedBy func(node string) (format uint32, alive bool)
-	Logger      *slog.Logger
+	// Answers reports whether another node's agent responds over TCP.
+	Answers func(ctx context.Context, node string) bool
+	Logger  *slog.Logger
 
 	decoded atomic.Pointer[decodedFormat] // caches the result for Writable, which most reconciles call
 }
@@ -120,7 +122,8 @@ type decodedFormat struct {
 	format uint32
 }
 
-// Writable returns the newest format that may be written.
+// Writable returns the newest format that may be written. On a leader, that is at least
+// compat.PreviousFormat.
 func (f *Format) Writable() uint32 { return f.in(f.Raft.Store()) }
 
 // Replicated is like Writable, but works on a node that is no voter too.

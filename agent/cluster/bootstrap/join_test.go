@@ -13,7 +13,7 @@ import (
 	"connectrpc.com/connect/v2"
 
 	"github.com/skein-dev/skein/agent/auth/identity"
-	"github.com/skein-dev/skein/agent/object"
+	"github.com/skein-dev/skein/internal/protocol/compat"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
@@ -37,7 +37,7 @@ func TestCheckRejectsUnusableToken(t *testing.T) {
 		"expired":    {token(false, -time.Hour), false},
 		"user token": {token(true, time.Hour), false},
 	} {
-		enrollment := Enrollment{Name: "n2", DataDir: t.TempDir(), Join: []string{"192.0.2.1:7373"}, Token: tt.token, Format: object.FormatNewest}
+		enrollment := Enrollment{Name: "n2", DataDir: t.TempDir(), Join: []string{"192.0.2.1:7373"}, Token: tt.token, Format: compat.Format}
 		err := enrollment.Check()
 		var usage *UsageError
 		if valid := err == nil; valid != tt.valid || !valid && (!errors.As(err, &usage) || usage.Hint == "") {

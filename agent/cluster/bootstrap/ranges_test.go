@@ -8,8 +8,8 @@ import (
 	"time"
 
 	"github.com/skein-dev/skein/agent/auth/identity"
-	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/networking"
+	"github.com/skein-dev/skein/internal/protocol/compat"
 	"github.com/skein-dev/skein/runtime/overlay"
 )
 
@@ -17,7 +17,7 @@ func TestRangesAreFixedWhenTheClusterIsCreated(t *testing.T) {
 	t.Parallel()
 	var site Site
 	base := Enrollment{
-		DataDir: t.TempDir(), Name: "n1", Advertise: netip.MustParseAddrPort("10.70.0.1:7373"), Format: object.FormatNewest, Init: true, Now: time.Now,
+		DataDir: t.TempDir(), Name: "n1", Advertise: netip.MustParseAddrPort("10.70.0.1:7373"), Format: compat.Format, Init: true, Now: time.Now,
 		Overlaps: func(r networking.Ranges) ([]string, error) { return site.Overlaps(r), nil },
 	}
 	refused := func(err error, want string) {

@@ -24,6 +24,7 @@ import (
 	"github.com/skein-dev/skein/consensus"
 	"github.com/skein-dev/skein/consensus/consensustest/power"
 	"github.com/skein-dev/skein/consensus/state"
+	"github.com/skein-dev/skein/internal/protocol/compat"
 )
 
 // powerFrom is an environment variable that names a data directory for the test binary to copy and
@@ -162,7 +163,7 @@ func voterDir(t *testing.T) string {
 		t.Fatal(err)
 	}
 	seed := Seed{
-		DataDir: e.DataDir, Identity: id, Format: object.FormatNewest, Raft: raft, Now: time.Now,
+		DataDir: e.DataDir, Identity: id, Format: compat.Format, Raft: raft, Now: time.Now,
 		Node: func(uid string, now time.Time) *corev1.Node {
 			return &corev1.Node{
 				TypeMeta:   metav1.TypeMeta{APIVersion: "v1", Kind: object.KindNode},

@@ -15,7 +15,9 @@ import (
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/consensus"
 	"github.com/skein-dev/skein/consensus/state"
+	"github.com/skein-dev/skein/internal/protocol/compat"
 	"github.com/skein-dev/skein/internal/storage/volumename"
+	logv1 "github.com/skein-dev/skein/proto/log/v1"
 )
 
 // StateCopyFile is the file in the data directory that holds a voter's second copy of the cluster state.
@@ -81,7 +83,7 @@ func hasInitialObjects(store *state.Store) bool {
 
 // prepare makes the salvaged state of this node safe to run, and prints what was lost.
 func (r Recovery) prepare(id *identity.Identity, own *voterLog) error {
-	if err := CheckFormat(r.DataDir, object.FormatNewest); err != nil {
+	if err := CheckFormat(r.DataDir, compat.Format); err != nil {
 		return err
 	}
 
@@ -89,10 +91,6 @@ func (r Recovery) prepare(id *identity.Identity, own *voterLog) error {
 	local := consensus.NewReplica(consensus.ReplicaConfig{Path: filepath.Join(r.DataDir, ReplicaFile)}).Store()
 	if local.StoreID() != store.StoreID() {
 		local = state.New()
-	}
-	format, err := newestFormat(store, local)
-	if err != nil {
-		return err
 	}
 
 	runs := map[string]volumename.Runs{}
@@ -107,8 +105,12 @@ func (r Recovery) prepare(id *identity.Identity, own *voterLog) error {
 	}
 
 	newest := max(own.salvage.Newest, local.Index())
+	migrateOwn := func() error {
+		_, err := migrateStore(store, func(txn *logv1.Txn) error { return store.Apply(store.Index()+1, txn) })
+		return err
+	}
 	report, err := recovery.Prepare(recovery.Input{
-		Store: store, StateAt: own.copy.Written, Format: format, Node: own.name, Now: time.Now(), Local: local, Runs: runs,
+		Store: store, StateAt: own.copy.Written, Node: own.name, Now: time.Now(), Local: local, Runs: runs, Migrate: migrateOwn,
 	})
 	if err != nil {
 		return err
@@ -119,18 +121,6 @@ func (r Recovery) prepare(id *identity.Identity, own *voterLog) error {
 	// No version of a lost write is used again.
 	own.copy.LastIndex = max(newest, store.Index())
 	return nil
-}
-
-func newestFormat(stores ...*state.Store) (uint32, error) {
-	var formats []uint32
-	for _, store := range stores {
-		format, _, err := clusterFormat(store)
-		if err != nil {
-			return 0, err
-		}
-		formats = append(formats, format)
-	}
-	return slices.Max(formats), nil
 }
 
 // keepDamagedLog moves damaged stores out of the way, and returns their new path. It returns "" if there are

@@ -21,10 +21,6 @@ const (
 	AddressExpiry = 800 * time.Millisecond
 	// AddressWait is the time from a grant until another node may take the address.
 	AddressWait = 850 * time.Millisecond
-	// AddressWaitLegacy replaces AddressWait while any node may run a build that does not support
-	// stored format 10. On those builds the kernel answers for as long as the address is assigned
-	// to the host.
-	AddressWaitLegacy = 1750 * time.Millisecond
 )
 
 // A Claim is a node's request for a lease on an address that the Raft log assigns to the node.
@@ -42,7 +38,6 @@ type Claim struct {
 
 // An AddressTable is the leader's record of address leases during one term.
 type AddressTable struct {
-	Wait    time.Duration // from a grant until another node may take the address
 	start   time.Time
 	granted map[netip.Addr]addressLease
 }
@@ -54,7 +49,7 @@ type addressLease struct {
 
 // NewAddressTable returns the table for a term that starts at now. Call it after the Raft barrier.
 func NewAddressTable(now time.Time) *AddressTable {
-	return &AddressTable{Wait: AddressWait, start: now, granted: map[netip.Addr]addressLease{}}
+	return &AddressTable{start: now, granted: map[netip.Addr]addressLease{}}
 }
 
 // Grant grants or renews a lease if possible, and reports whether it did. The caller must have
@@ -63,7 +58,7 @@ func NewAddressTable(now time.Time) *AddressTable {
 func (t *AddressTable) Grant(now time.Time, c Claim) bool {
 	last, known := t.granted[c.Addr]
 	if !known {
-		last = addressLease{freeAt: t.start.Add(t.Wait)}
+		last = addressLease{freeAt: t.start.Add(AddressWait)}
 		if c.Held == c.Generation { // granted by an earlier leader and not reassigned since
 			last.generation = c.Generation
 		}
@@ -71,7 +66,7 @@ func (t *AddressTable) Grant(now time.Time, c Claim) bool {
 	if last.generation != c.Generation && now.Before(last.freeAt) {
 		return false
 	}
-	t.granted[c.Addr] = addressLease{generation: c.Generation, freeAt: now.Add(t.Wait)}
+	t.granted[c.Addr] = addressLease{generation: c.Generation, freeAt: now.Add(AddressWait)}
 	return true
 }
 
@@ -88,7 +83,7 @@ func (t *AddressTable) Release(now time.Time, c Claim) {
 func (t *AddressTable) Free(now time.Time, addr netip.Addr) bool {
 	last, known := t.granted[addr]
 	if !known {
-		last.freeAt = t.start.Add(t.Wait)
+		last.freeAt = t.start.Add(AddressWait)
 	}
 	return !now.Before(last.freeAt)
 }

@@ -174,14 +174,6 @@ func TestAddressSimulationDetectsViolation(t *testing.T) {
 	t.Error("a kernel delay of 500ms was not detected")
 }
 
-func TestAddressLegacyWait(t *testing.T) {
-	table := NewAddressTable(epoch)
-	table.Wait = AddressWaitLegacy
-	if table.Grant(epoch.Add(AddressWait), Claim{Addr: floating, Generation: 2, Held: 0}) || !table.Grant(epoch.Add(AddressWaitLegacy), Claim{Addr: floating, Generation: 2, Held: 0}) {
-		t.Error("address was not granted exactly after the legacy wait")
-	}
-}
-
 func TestAddressSurvivesLeaderChange(t *testing.T) {
 	table := NewAddressTable(epoch)
 	held := Claim{Addr: floating, Generation: 3, Held: 3}

@@ -177,11 +177,10 @@ func (p *preparation) forgetUpdate(namespace string) error {
 }
 
 // holdPods keeps the nodes from starting Pods that they have deleted since. The Pods of a closed project must
-// end together with its Closure, and a node with an older build would ignore the annotation.
+// end together with its Closure.
 func (p *preparation) holdPods(pods []*corev1.Pod, hold *release.Hold, wasClosed bool) error {
 	for _, pod := range pods {
-		ignoresHold := p.Format < release.HoldFormat && pod.Spec.NodeName != p.Node
-		if wasClosed || ignoresHold {
+		if wasClosed {
 			if err := p.remove(object.KeyOf(pod)); err != nil {
 				return err
 			}

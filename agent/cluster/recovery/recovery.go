@@ -26,7 +26,6 @@ import (
 type Input struct {
 	Store   *state.Store // the recovered state, which Prepare changes
 	StateAt time.Time
-	Format  uint32 // of the cluster
 	Node    string // that recovers
 	Now     time.Time
 
@@ -34,6 +33,8 @@ type Input struct {
 	Local *state.Store
 	// Runs has the node's records of what last ran, by project.
 	Runs map[string]volumename.Runs
+	// Migrate converts what an earlier release has written to Store. It may be nil.
+	Migrate func() error
 }
 
 // A Report lists what Prepare has found and changed.
@@ -68,7 +69,7 @@ func Prepare(in Input) (*Report, error) {
 
 	p := &preparation{Input: in, suspects: map[string]string{}}
 	steps := []func() error{
-		p.adoptLocalRows, p.listNodes, p.prepareVolumes, p.clearAssignments, p.keepPreviews, p.endPathMoves,
+		p.adoptLocalRows, p.migrate, p.listNodes, p.prepareVolumes, p.clearAssignments, p.keepPreviews, p.endPathMoves,
 		p.preparePods, p.holdProjects, p.listUnchecked, p.record,
 	}
 	for _, step := range steps {
@@ -77,6 +78,13 @@ func Prepare(in Input) (*Report, error) {
 		}
 	}
 	return &p.report, nil
+}
+
+func (p *preparation) migrate() error {
+	if p.Migrate == nil {
+		return nil
+	}
+	return p.Migrate()
 }
 
 func (p *preparation) apply(ops ...*logv1.Op) error {
@@ -179,10 +187,6 @@ func (p *preparation) listNodes() error {
 
 // record stores the Recovery.
 func (p *preparation) record() error {
-	if p.Format < cluster.FormatRecovery {
-		return nil
-	}
-
 	record, err := object.LastRecovery(p.Store)
 	if err != nil {
 		return err

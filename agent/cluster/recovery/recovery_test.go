@@ -132,7 +132,7 @@ func (w world) volume() *storage.VolumeState {
 
 func (w world) prepare(changes ...func(*Input)) *Report {
 	w.Helper()
-	in := Input{Store: w.store, StateAt: stateAt, Format: object.FormatNewest, Node: "n1", Now: later, Local: state.New()}
+	in := Input{Store: w.store, StateAt: stateAt, Node: "n1", Now: later, Local: state.New()}
 	for _, change := range changes {
 		change(&in)
 	}

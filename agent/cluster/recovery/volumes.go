@@ -52,7 +52,7 @@ func (p *preparation) prepareVolumes() error {
 			p.keepSnapshots(pv, volume.Mirror)
 		}
 
-		ops, err := object.PutVolumeState(p.Store, p.Format, pv, volume)
+		ops, err := object.PutVolumeState(p.Store, pv, volume)
 		if err != nil {
 			return err
 		}
@@ -190,7 +190,7 @@ func (p *preparation) keepSnapshots(pv *corev1.PersistentVolume, mirror *storage
 // before the leader has derived them again.
 func (p *preparation) clearAssignments() error {
 	for _, row := range p.Store.List(object.KindVolumeAssignment, "", "") {
-		ops, err := object.UpdateVolumeAssignment(p.Store, p.Format, row.Key.Name, clearInstructions)
+		ops, err := object.UpdateVolumeAssignment(p.Store, row.Key.Name, clearInstructions)
 		if err != nil {
 			return err
 		}

@@ -105,8 +105,6 @@ func (s *Scheduler) prune() error {
 		case !strings.HasPrefix(name, prefix):
 		case strings.HasSuffix(name, suffix):
 			names = append(names, name)
-		case strings.HasSuffix(name, suffix+tempSuffix): // written by older builds
-			stale = append(stale, name)
 		}
 	}
 	slices.Sort(names)

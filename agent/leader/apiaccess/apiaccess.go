@@ -22,7 +22,6 @@ import (
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/core"
 	"github.com/skein-dev/skein/agent/object/networking"
-	"github.com/skein-dev/skein/agent/object/podspec"
 	"github.com/skein-dev/skein/agent/store/aggregated"
 	"github.com/skein-dev/skein/consensus/state"
 	logv1 "github.com/skein-dev/skein/proto/log/v1"
@@ -95,7 +94,7 @@ func (c *Controller) namespaces() (keys []state.Key) {
 // sync creates the missing objects of a namespace, and repairs its CA certificate.
 func (c *Controller) sync(ctx context.Context, key state.Key) (time.Duration, error) {
 	row, ok := c.Store.Get(key)
-	if !ok || c.Format() < podspec.FormatDefaultToken {
+	if !ok {
 		return 0, nil
 	}
 	if namespace, err := object.Decode[corev1.Namespace](row); err != nil || namespace.DeletionTimestamp != nil {

@@ -2,7 +2,6 @@ package apiaccess_test
 
 import (
 	"fmt"
-	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -25,17 +24,11 @@ import (
 	"github.com/skein-dev/skein/consensus/state"
 )
 
-// run runs test with two nodes at stored format 11. upgrade raises the format.
+// run runs test with two nodes. Until test calls upgrade, the leader creates no objects for API access.
 func run(t *testing.T, test func(w *leadertest.World, upgrade func())) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		w := leadertest.New(t, "n1")
-		var format atomic.Uint32
-		format.Store(podspec.FormatDefaultToken - 1)
-		w.Configure(func(c *leader.Config) {
-			c.CA = []byte("ca")
-			c.Format = format.Load
-		})
 		for i := 1; i <= 2; i++ {
 			w.Join(fmt.Sprint("n", i), func(n *corev1.Node) {
 				n.Annotations = map[string]string{object.AnnotationAdvertise: fmt.Sprintf("192.0.2.%d:7373", i)}
@@ -45,7 +38,9 @@ func run(t *testing.T, test func(w *leadertest.World, upgrade func())) {
 		defer w.Close()
 		w.Settle()
 		test(w, func() {
-			format.Store(podspec.FormatDefaultToken)
+			w.StopLeader()
+			w.Configure(func(c *leader.Config) { c.CA = []byte("ca") })
+			w.StartLeader()
 			w.Advance(controller.ResyncEvery + time.Second)
 		})
 	})
@@ -68,9 +63,6 @@ func TestBuiltinObjects(t *testing.T) {
 	run(t, func(w *leadertest.World, upgrade func()) {
 		w.Put(&corev1.Service{ObjectMeta: meta("old"), Spec: corev1.ServiceSpec{ClusterIP: "10.96.0.1"}})
 		w.Settle()
-		if n := w.Count(object.KindConfigMap) + w.Count(object.KindServiceAccount); n != 0 {
-			w.T.Errorf("%d objects were created before the upgrade finished", n)
-		}
 		upgrade()
 		if got := get[corev1.Service](w, object.KindService, "default", "kubernetes").Spec.ClusterIP; got != "10.96.0.2" {
 			w.T.Errorf("the Service has the address %s, want the first free one", got)

@@ -22,9 +22,6 @@ func mayBeTokenSecret(row *state.Row) bool {
 // bindTokenSecrets ties the token Secrets of a namespace to the UIDs of their ServiceAccounts. See
 // [core.AnnotationFirstAccount].
 func (c *Controller) bindTokenSecrets(ctx context.Context, key state.Key) (time.Duration, error) {
-	if c.Format() < core.FormatTokenAccount {
-		return 0, nil
-	}
 	for _, row := range c.Store.List(object.KindSecret, key.Name, "") {
 		if !mayBeTokenSecret(row) {
 			continue

@@ -1,16 +1,13 @@
 package apiaccess_test
 
 import (
-	"sync/atomic"
 	"testing"
 	"testing/synctest"
-	"time"
 
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/skein-dev/skein/agent/leader"
-	"github.com/skein-dev/skein/agent/leader/controller"
 	"github.com/skein-dev/skein/agent/leader/leadertest"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/core"
@@ -21,11 +18,8 @@ func TestTokenSecretsAreTiedToTheirAccounts(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		w := leadertest.New(t, "n1")
-		var format atomic.Uint32
-		format.Store(core.FormatTokenAccount - 1)
 		w.Configure(func(c *leader.Config) {
 			c.CA = []byte("ca")
-			c.Format = format.Load
 		})
 		w.Join("n1")
 		w.StartLeader()
@@ -51,10 +45,7 @@ func TestTokenSecretsAreTiedToTheirAccounts(t *testing.T) {
 
 		putAccount("old", "1")
 		putSecret("old")
-		want("before the upgrade", "old", "", "")
-		format.Store(core.FormatTokenAccount)
-		w.Advance(controller.ResyncEvery + time.Second)
-		want("after the upgrade", "old", "1", "")
+		want("with an account", "old", "1", "")
 
 		putSecret("early")
 		want("without an account", "early", "", "")

@@ -19,8 +19,7 @@ type Sampler interface {
 	// Requests returns the number of requests that one node's router has received for the given
 	// Ingresses and Services, named NAMESPACE/KIND/NAME.
 	Requests(ctx context.Context, node string, objects []string) (map[string]int64, error)
-	// OpenByEndpoint returns the number of open connections through one node to each Pod address. A
-	// node that runs an older build returns an empty map.
+	// OpenByEndpoint returns the number of open connections through one node to each Pod address.
 	OpenByEndpoint(ctx context.Context, node string, addresses []string) (map[string]int64, error)
 }
 

@@ -18,9 +18,7 @@ import (
 	"github.com/skein-dev/skein/agent/leader/controller"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/cluster"
-	"github.com/skein-dev/skein/agent/object/projectop"
 	"github.com/skein-dev/skein/consensus/state"
-	"github.com/skein-dev/skein/internal/backup/backupsource"
 	"github.com/skein-dev/skein/internal/backup/clusterbackup"
 	"github.com/skein-dev/skein/internal/backup/s3bucket"
 	logv1 "github.com/skein-dev/skein/proto/log/v1"
@@ -40,8 +38,6 @@ const (
 	maxRetry   = time.Hour
 	// maxSleep limits how long a jump of the wall clock can go unnoticed.
 	maxSleep = time.Minute
-	// trialPoll is how often a backup that waits for a trial is tried.
-	trialPoll = 15 * time.Second
 	// runTimeout bounds one backup. Transfers have their own, much shorter, progress deadlines.
 	runTimeout = 24 * time.Hour
 )
@@ -117,12 +113,6 @@ func (s *Scheduler) sync(ctx context.Context, key state.Key) time.Duration {
 	}
 	if wait := max(due.Sub(s.Now()), time.Until(s.retries[b.UID].at)); wait > 0 {
 		return wait
-	}
-	readsSnapshots := s.Format() >= backupsource.SnapshotFormat
-	if !readsSnapshots && projectop.RunningTrial(s.Store, b.Spec.Namespace) != nil {
-		// The event omits the project, because it is visible in the namespace default.
-		s.Events.Eventf(controller.AboutObject(b), corev1.EventTypeNormal, "BackupWaits", "the backup waits for the trial of a release")
-		return trialPoll
 	}
 	runCtx, cancel := s.whileScheduled(ctx, b)
 	defer cancel()
@@ -230,13 +220,6 @@ func (s *Scheduler) recordBackup(status *cluster.BackupScheduleStatus, id string
 	status.LastSuccess = controller.Stamp(s.Now())
 	status.Error = ""
 
-	if s.Format() < cluster.FormatBackupRetention {
-		if gaps.Incomplete() { // older builds report only Error
-			status.Error = fmt.Sprintf("backup %s is incomplete; it lacks %s", id, gaps.DescribeMissing())
-		}
-		return
-	}
-
 	status.Gaps = gaps
 	if gaps.Incomplete() {
 		status.IncompleteRuns++
@@ -257,7 +240,7 @@ func (s *Scheduler) prune(ctx context.Context, b *cluster.BackupSchedule, latest
 		s.Events.Eventf(controller.AboutObject(b), corev1.EventTypeNormal, "BackupsPruned", "removed %d expired backups", len(pruned.Removed))
 	}
 
-	if pruned.Damaged == b.Status.Damaged || s.Format() < cluster.FormatBackupRetention {
+	if pruned.Damaged == b.Status.Damaged {
 		return err
 	}
 	return errors.Join(err, s.setStatus(ctx, b, func(status *cluster.BackupScheduleStatus) { status.Damaged = pruned.Damaged }))

@@ -36,7 +36,7 @@ type checker struct {
 // sync does the work that is due for a schedule, and returns when to check again.
 func (c *checker) sync(ctx context.Context, key state.Key) time.Duration {
 	row, ok := c.Store.Get(key)
-	if !ok || ctx.Err() != nil || c.Format() < cluster.FormatBackupRetention {
+	if !ok || ctx.Err() != nil {
 		return maxSleep
 	}
 	b, err := object.Decode[cluster.BackupSchedule](row)
@@ -82,7 +82,7 @@ func (c *checker) pollVerification(ctx context.Context, b *cluster.BackupSchedul
 func (c *checker) checkPacks(ctx context.Context, b *cluster.BackupSchedule) error {
 	stepCtx, cancel := context.WithTimeout(ctx, checkStepTimeout)
 	defer cancel()
-	percent := b.Spec.CheckedPercent(c.Format())
+	percent := b.Spec.CheckedPercent()
 	step, failure := c.runner.CheckPacks(stepCtx, b, b.Status.Check.Cursor, checkStep)
 	if ctx.Err() != nil {
 		return ctx.Err()

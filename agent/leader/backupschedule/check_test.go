@@ -65,12 +65,11 @@ type scene struct {
 }
 
 // runScene creates a schedule that is age old.
-func runScene(t *testing.T, r *runner, format uint32, cron string, age time.Duration, test func(*scene)) {
+func runScene(t *testing.T, r *runner, cron string, age time.Duration, test func(*scene)) {
 	leadertest.Run(t, []string{"n1"}, func(w *leadertest.World) {
 		w.StopLeader()
 		w.Configure(func(cfg *leader.Config) {
 			cfg.ClusterBackups = r
-			cfg.Format = func() uint32 { return format }
 		})
 		w.StartLeader()
 
@@ -103,7 +102,7 @@ func (s *scene) expectChecks(want string) {
 
 func TestCheckDelaysNoBackupAndSurvivesLeaderChange(t *testing.T) {
 	r := &runner{damaged: 2}
-	runScene(t, r, object.FormatNewest, "*/10 * * * *", cluster.PackCheckInterval, func(s *scene) {
+	runScene(t, r, "*/10 * * * *", cluster.PackCheckInterval, func(s *scene) {
 		s.until(12)
 		s.StopLeader()
 		s.StartLeader()
@@ -132,7 +131,7 @@ func TestCheckDelaysNoBackupAndSurvivesLeaderChange(t *testing.T) {
 
 func TestFailedCheckIsRetried(t *testing.T) {
 	r := &runner{checkErr: errors.New("access denied")}
-	runScene(t, r, object.FormatNewest, "@daily", cluster.PackCheckInterval-10*time.Minute, func(s *scene) {
+	runScene(t, r, "@daily", cluster.PackCheckInterval-10*time.Minute, func(s *scene) {
 		s.until(9)
 		s.expectChecks("")
 
@@ -155,7 +154,7 @@ func TestFailedCheckIsRetried(t *testing.T) {
 }
 
 func TestPausedScheduleIsNotChecked(t *testing.T) {
-	runScene(t, &runner{}, object.FormatNewest, "@daily", cluster.PackCheckInterval-10*time.Minute, func(s *scene) {
+	runScene(t, &runner{}, "@daily", cluster.PackCheckInterval-10*time.Minute, func(s *scene) {
 		s.until(5)
 		b := s.current()
 		if b.Status.LastBackup == "" {
@@ -170,7 +169,7 @@ func TestPausedScheduleIsNotChecked(t *testing.T) {
 }
 
 func TestReleasedScheduleIsNotChecked(t *testing.T) {
-	runScene(t, &runner{}, object.FormatNewest, "@daily", cluster.PackCheckInterval-10*time.Minute, func(s *scene) {
+	runScene(t, &runner{}, "@daily", cluster.PackCheckInterval-10*time.Minute, func(s *scene) {
 		s.until(5)
 		b := s.current()
 		if b.Status.LastBackup == "" {
@@ -186,7 +185,7 @@ func TestReleasedScheduleIsNotChecked(t *testing.T) {
 
 func TestVerificationIsPickedUp(t *testing.T) {
 	r := &runner{}
-	runScene(t, r, object.FormatNewest, "*/10 * * * *", 0, func(s *scene) {
+	runScene(t, r, "*/10 * * * *", 0, func(s *scene) {
 		r.set(func() {
 			r.verification = clusterbackup.Verification{Backup: "future", Time: s.midnight.AddDate(1, 0, 0)}
 		})
@@ -206,7 +205,7 @@ func TestVerificationIsPickedUp(t *testing.T) {
 
 func TestIncompleteBackupIsKeptAndRepeatedSlowly(t *testing.T) {
 	r := &runner{missing: []string{"shop/data"}}
-	runScene(t, r, object.FormatNewest, "0 8 * * *", 0, func(s *scene) {
+	runScene(t, r, "0 8 * * *", 0, func(s *scene) {
 		s.until(20)
 		want := cluster.BackupGaps{MissingClaims: r.missing, Reason: "node n2 is lost", HostPaths: []string{"/srv of deployment shop/web"}}
 		if diff := cmp.Diff(want, s.current().Status.Gaps); diff != "" {
@@ -227,24 +226,6 @@ func TestIncompleteBackupIsKeptAndRepeatedSlowly(t *testing.T) {
 		r.expect(t, "08:00 prune", nil)
 		if status := s.current().Status; status.Gaps.Incomplete() || status.IncompleteRuns != 0 || status.LastCompleteTime().Time.IsZero() {
 			t.Errorf("status = %+v, want a complete backup", status)
-		}
-	})
-}
-
-func TestStatusDuringUpgradeHasOnlyReleasedFields(t *testing.T) {
-	r := &runner{missing: []string{"shop/data"}, damaged: 1}
-	runScene(t, r, cluster.FormatBackupRetention-1, "*/10 * * * *", cluster.PackCheckInterval, func(s *scene) {
-		s.until(12)
-		r.expect(t, "00:00 prune 00:10 prune", nil)
-		s.expectChecks("")
-
-		got := s.current().Status
-		want := cluster.BackupScheduleStatus{
-			LastBackup: "00:10", LastStart: got.LastStart, LastSuccess: got.LastSuccess,
-			Error: "backup 00:10 is incomplete; it lacks the data of shop/data",
-		}
-		if diff := cmp.Diff(want, got); diff != "" {
-			t.Errorf("status (-want +got):\n%s", diff)
 		}
 	})
 }

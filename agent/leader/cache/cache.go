@@ -36,8 +36,6 @@ type Cache struct {
 	log    *slog.Logger
 	wall   func() time.Time
 	Synced chan struct{} // closed once the first batch is applied
-	// Format returns the cluster's stored format. If it is nil, the format is the newest.
-	Format func() uint32
 	// LastOutage is when Pods last became unavailable because of their node or their volume. The
 	// start of a term counts too: a new leader does not know what has just happened, and its
 	// predecessor or the whole cluster may have lost power.
@@ -69,7 +67,6 @@ type Cache struct {
 	limits           map[string][]*corev1.LimitRange // by namespace
 	LimitGeneration  uint64                          // incremented when limits changes
 	Terminating      map[string]bool                 // namespaces that are being deleted
-	projects         map[string]bool                 // namespaces that are Compose projects
 	classes          map[string]*schedulingv1.PriorityClass
 	View             *scheduling.View
 
@@ -141,7 +138,6 @@ func (c *Cache) clear() {
 	c.volumeStates = map[string]*storage.VolumeState{}
 	c.Terminating = map[string]bool{}
 	c.View = scheduling.NewView()
-	c.projects = map[string]bool{}
 	c.limits = map[string][]*corev1.LimitRange{}
 	c.clearClasses()
 	for _, w := range c.watches {

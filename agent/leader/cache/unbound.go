@@ -17,7 +17,6 @@ import (
 type inventory struct {
 	storage.Inventory
 	unbound map[state.Key]*corev1.PersistentVolumeClaim
-	format  uint32 // as of the last SetFormat
 }
 
 func newInventory() inventory {
@@ -53,16 +52,6 @@ func (c *Cache) EndingClaims() bool {
 	return false
 }
 
-// SetFormat records the cluster's stored format, for which claims may be waiting. The caller holds
-// the cache's lock.
-func (c *Cache) SetFormat(format uint32) {
-	if format != c.inventory.format {
-		c.inventory.format = format
-		c.inventory.NoMirrors = format < storage.FormatMirrored
-		c.syncUnbound()
-	}
-}
-
 // syncUnbound updates the view for all unbound claims.
 func (c *Cache) syncUnbound() {
 	for key := range c.inventory.unbound {
@@ -90,7 +79,7 @@ func (c *Cache) unboundClaimView(claim *corev1.PersistentVolumeClaim) scheduling
 
 // newVolumeView returns the scheduler's view of a claim that gets a new volume.
 func (c *Cache) newVolumeView(claim *corev1.PersistentVolumeClaim) scheduling.Claim {
-	reserved := storage.ReservedBytes(claim, c.projects[claim.Namespace])
+	reserved := storage.ReservedBytes(claim)
 	directory := scheduling.Claim{Size: reserved, Unsized: reserved == 0}
 	switch {
 	case !c.inventory.Mirrors(claim):
@@ -105,7 +94,7 @@ func (c *Cache) newVolumeView(claim *corev1.PersistentVolumeClaim) scheduling.Cl
 	}
 
 	size := claim.Spec.Resources.Requests.Storage().Value()
-	if storage.RequestsThin(claim) && c.Support().ThinObstacle() == "" {
+	if storage.RequestsThin(claim) {
 		size = min(size, storage.ThinOverhead)
 	}
 	return scheduling.Claim{Size: size, Image: true, Mirror: storage.DesiredReplicas(claim) > 0}

@@ -61,7 +61,6 @@ func (c *Cache) put(row *state.Row) error {
 		if ns.DeletionTimestamp != nil || ns.Status.Phase == corev1.NamespaceTerminating {
 			c.Terminating[row.Key.Name] = true
 		}
-		c.setProject(row.Key.Name, object.IsProject(ns))
 		labels := ns.Labels
 		if labels == nil {
 			labels = map[string]string{}
@@ -118,7 +117,6 @@ func (c *Cache) remove(key state.Key) {
 	switch key.Kind {
 	case object.KindNamespace:
 		delete(c.Terminating, key.Name)
-		c.setProject(key.Name, false)
 		c.namespaceChanged(key.Name, nil)
 	case object.KindPriorityClass:
 		c.removePriorityClass(key.Name)

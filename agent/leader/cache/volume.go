@@ -27,9 +27,6 @@ type Claim struct {
 	Own    bool   // created for one Pod and deleted with it
 	Held   bool   // a restore is replacing its data
 
-	// Size equals one of these two fields, depending on whether the namespace is a Compose project.
-	sizeInProject, sizeElsewhere int64
-
 	replicated bool // it requests a replica or a mirror
 }
 
@@ -138,40 +135,14 @@ func (c *Cache) putClaim(row *state.Row) error {
 	}
 	out := &Claim{
 		Key: row.Key, Volume: claim.Spec.VolumeName, Ending: claim.DeletionTimestamp != nil, Own: core.IsEphemeralClaim(claim),
-		Alone:         slices.Contains(claim.Spec.AccessModes, corev1.ReadWriteOncePod),
-		Held:          claim.Annotations[backup.AnnotationRestoring] != "",
-		sizeInProject: storage.ReservedBytes(claim, true), sizeElsewhere: storage.ReservedBytes(claim, false),
+		Alone:      slices.Contains(claim.Spec.AccessModes, corev1.ReadWriteOncePod),
+		Held:       claim.Annotations[backup.AnnotationRestoring] != "",
+		Size:       storage.ReservedBytes(claim),
 		replicated: storage.DesiredReplicas(claim) > 0,
 	}
 	c.Claims[row.Key] = out
-	c.reserve(out)
+	c.syncClaim(row.Key)
 	return nil
-}
-
-// reserve sets the disk space reserved for a claim and updates the view.
-func (c *Cache) reserve(claim *Claim) {
-	claim.Size = claim.sizeElsewhere
-	if c.projects[claim.Key.Namespace] {
-		claim.Size = claim.sizeInProject
-	}
-	c.syncClaim(claim.Key)
-}
-
-// setProject records whether a namespace is a Compose project, and updates its claims.
-func (c *Cache) setProject(namespace string, isProject bool) {
-	if c.projects[namespace] == isProject {
-		return
-	}
-	if isProject {
-		c.projects[namespace] = true
-	} else {
-		delete(c.projects, namespace)
-	}
-	for key, claim := range c.Claims {
-		if key.Namespace == namespace {
-			c.reserve(claim)
-		}
-	}
 }
 
 func (c *Cache) putVolume(row *state.Row) error {
@@ -179,7 +150,8 @@ func (c *Cache) putVolume(row *state.Row) error {
 	if err != nil {
 		return err
 	}
-	return c.setVolume(v)
+	c.setVolume(v)
+	return nil
 }
 
 func (c *Cache) putVolumeState(row *state.Row) error {
@@ -189,18 +161,15 @@ func (c *Cache) putVolumeState(row *state.Row) error {
 	}
 	c.volumeStates[s.Name] = s
 	if v := c.inventory.Volumes[s.Name]; v != nil {
-		return c.setVolume(v)
+		c.setVolume(v)
 	}
 	return nil
 }
 
-func (c *Cache) setVolume(v *corev1.PersistentVolume) error {
+func (c *Cache) setVolume(v *corev1.PersistentVolume) {
 	s := c.volumeStates[v.Name]
 	if s == nil || s.VolumeUID != v.UID {
 		s = &storage.VolumeState{}
-		if err := s.ReadAnnotations(v); err != nil {
-			return err
-		}
 	}
 	out := &Volume{Missing: s.Missing(), Name: v.Name, Node: storage.VolumeNode(v), New: storage.OwnershipOf(v).New, Gone: v.DeletionTimestamp != nil, Discarded: storage.Discarded(v)}
 	if s.Move != nil && s.Move.Stopping {
@@ -220,7 +189,6 @@ func (c *Cache) setVolume(v *corev1.PersistentVolume) error {
 	c.syncShares(v.Name)
 	c.syncClaim(out.Claim)
 	c.syncUnbound()
-	return nil
 }
 
 // NoteRemoved records that a volume's node has deleted its data.

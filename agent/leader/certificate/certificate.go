@@ -244,7 +244,7 @@ func (m *Manager) addUnused(targets map[string]target) {
 		known[ingress.CertificateSecret(host)] = true
 	}
 	for _, row := range m.Store.List(object.KindSecret, ingress.SystemNamespace, "") {
-		if known[row.Key.Name] || !ingress.IsKeySecret(row.Key.Namespace, row.Key.Name) || m.Format() < ingress.Format {
+		if known[row.Key.Name] || !ingress.IsKeySecret(row.Key.Namespace, row.Key.Name) {
 			continue
 		}
 		if data, err := m.open(row); err == nil && ingress.CertificateSecret(string(data[keyHost])) == row.Key.Name {

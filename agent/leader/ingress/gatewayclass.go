@@ -31,7 +31,7 @@ func DefaultClass(t *controller.Term) *controller.Controller {
 		return nil
 	}
 	create := func(ctx context.Context, _ state.Key) (time.Duration, error) {
-		if _, exists := t.Store.Get(class); exists || t.Format() < ingress.Format {
+		if _, exists := t.Store.Get(class); exists {
 			return 0, nil
 		}
 		var version uint64

@@ -11,15 +11,11 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/skein-dev/skein/agent/leader/controller"
-	"github.com/skein-dev/skein/agent/leader/reconcile"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/core"
 	"github.com/skein-dev/skein/consensus/state"
 	logv1 "github.com/skein-dev/skein/proto/log/v1"
 )
-
-// upgradeInterval is the time between checks of the stored format during an upgrade.
-const upgradeInterval = 5 * time.Second
 
 // New returns the controller. It recreates a deleted namespace within a minute.
 func New(t *controller.Term) *controller.Controller {
@@ -30,9 +26,6 @@ func New(t *controller.Term) *controller.Controller {
 }
 
 func createMissing(ctx context.Context, t *controller.Term) error {
-	if t.Format() < core.FormatKubernetesAPI {
-		return reconcile.After(upgradeInterval)
-	}
 	var ops []*logv1.Op
 	for _, name := range core.KubernetesNamespaces {
 		if _, exists := t.Store.Get(state.Key{Kind: object.KindNamespace, Name: name}); exists {

@@ -20,8 +20,6 @@ const (
 	// combineInterval is the minimum time between updates of ServiceEndpoints. No traffic depends on
 	// them, so the changes of a rollout are written in batches.
 	combineInterval = 500 * time.Millisecond
-	// upgradeInterval is how often the stored format is checked during an upgrade.
-	upgradeInterval = 5 * time.Second
 )
 
 // combineLater queues Services whose ServiceEndpoints may be out of date.
@@ -50,9 +48,6 @@ func (w *Controller) combinedKeys() []state.Key {
 func (w *Controller) reconcileCombined(ctx context.Context, _ state.Key) error {
 	if w.uncombined.Len() == 0 {
 		return nil
-	}
-	if w.Format() < networking.FormatServiceEndpoints {
-		return reconcile.After(upgradeInterval)
 	}
 	if wait := combineInterval - time.Since(w.lastCombined); wait > 0 {
 		return reconcile.After(wait)

@@ -23,10 +23,6 @@ import (
 // address before the address moves to another node. The node's agent may still be starting.
 const failedAfter = time.Second
 
-// formatShortAddressWait is the first stored format in which a node never announces an address
-// after its lease has expired.
-const formatShortAddressWait = 10
-
 func (w *Controller) poolChanged(key state.Key, row *state.Row) error {
 	w.addressQueue.Add(controller.Everything)
 	for _, key := range w.loadBalancerKeysLocked() {
@@ -264,16 +260,6 @@ func (w *Controller) putUses(ctx context.Context, objects []*object.AddressPool,
 	return err
 }
 
-// addressTable returns this leader's table of address leases. The caller must hold w.leases.
-func (w *Controller) addressTable() *lease.AddressTable {
-	t := w.leases.table
-	t.Wait = lease.AddressWait
-	if w.Format() < formatShortAddressWait {
-		t.Wait = lease.AddressWaitLegacy
-	}
-	return t
-}
-
 // failed returns the addresses whose node has stopped requesting them and whose lease has expired.
 func (w *Controller) failed(uses []object.AddressUse) map[netip.Addr]bool {
 	w.leases.Lock()
@@ -283,7 +269,7 @@ func (w *Controller) failed(uses []object.AddressUse) map[netip.Addr]bool {
 	for _, u := range uses {
 		if last := w.leases.requests[u.Address]; last.generation != u.Generation {
 			w.leases.requests[u.Address] = leaseRequest{generation: u.Generation, at: now} // newly assigned
-		} else if u.Node != "" && now.Sub(last.at) > failedAfter && w.addressTable().Free(now, u.Address) {
+		} else if u.Node != "" && now.Sub(last.at) > failedAfter && w.leases.table.Free(now, u.Address) {
 			out[u.Address] = true
 		}
 	}
@@ -328,7 +314,7 @@ func (w *Controller) LeaseAddresses(ctx context.Context, node string, claims []l
 			w.addressQueue.Add(controller.Everything)
 		}
 		w.leases.requests[c.Addr] = next
-		if w.addressTable().Grant(now, c) {
+		if w.leases.table.Grant(now, c) {
 			granted = append(granted, c.Addr)
 		}
 	}

@@ -34,7 +34,7 @@ type ImageGate struct {
 // necessary. next is the Pod that would replace p, after Term.ApplyAccount.
 func (g ImageGate) Holds(p *cache.Pod, next *corev1.Pod) (bool, error) {
 	t := g.Term
-	if n := t.Cache.Nodes[p.Node]; t.Format() < core.FormatNextImages || !p.Active() || !p.Ready || p.Evicted != "" || n == nil || n.Ready != corev1.ConditionTrue || n.GoingDown() {
+	if n := t.Cache.Nodes[p.Node]; !p.Active() || !p.Ready || p.Evicted != "" || n == nil || n.Ready != corev1.ConditionTrue || n.GoingDown() {
 		return false, nil
 	}
 	if !t.Cache.View.Belongs(p.Node, cache.ShapeFor(next)) {

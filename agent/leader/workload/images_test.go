@@ -121,19 +121,6 @@ func TestFailedPullKeepsOldPods(t *testing.T) {
 	})
 }
 
-// Nodes of earlier releases do not answer requests for images.
-func TestNoPullFirstAtOlderFormat(t *testing.T) {
-	t.Parallel()
-	forEachStopFirst(t, func(w *leadertest.World, c stopFirst) {
-		w.StopLeader()
-		w.Configure(func(c *leader.Config) { c.Format = func() uint32 { return core.FormatNextImages - 1 } })
-		w.StartLeader()
-		c.put(w, "web:slow")
-		w.Sleep(leadertest.SlowPull - time.Second)
-		wantServing(w, "web:slow", c.pods)
-	})
-}
-
 // mirror is a webhook that replaces an unreachable registry.
 type mirror struct{}
 

@@ -58,8 +58,8 @@ type node struct {
 	// client's connection.
 	returns bool
 	mode    core.PodNetworkMode // empty if the node has no probe namespaces
-	// answersProbes is false if probes to the node are expected to fail: the node is down, runs an
-	// older build, or has reported that it drops probes.
+	// answersProbes is false if probes to the node are expected to fail: the node is down, or has
+	// reported that it drops probes.
 	answersProbes bool
 }
 

@@ -3,15 +3,12 @@ package sites_test
 import (
 	"strings"
 	"testing"
-	"time"
 
 	"sigs.k8s.io/yaml"
 
 	"github.com/skein-dev/skein/agent/network/sites"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/crd/builtin"
-	"github.com/skein-dev/skein/agent/object/ingress"
-	"github.com/skein-dev/skein/agent/store"
 	logv1 "github.com/skein-dev/skein/proto/log/v1"
 )
 
@@ -49,21 +46,6 @@ func TestAuthServiceInOtherNamespaceNeedsGrant(t *testing.T) {
 	c.wantIssue("c/app", sites.Problem, sites.ReasonInvalidAuthService, "no ReferenceGrant")
 	c.wantIssue("a/app", sites.Problem, sites.ReasonInvalidAuthService, "no ReferenceGrant")
 	c.wantIssue("b/app", sites.Problem, sites.ReasonInvalidAuthService, "service missing does not exist")
-}
-
-func TestForwardAuthRequiresFormat(t *testing.T) {
-	t.Parallel()
-	c := newCluster(t)
-	const auth = "@auth-url: 'http://web/auth'"
-	c.apply(ing("a/stored", "stored.test/", auth), class("other", "k8s.io/ingress-nginx", false))
-	c.api = store.New(store.Config{
-		Log: c, Sealer: sealer{}, Now: func() time.Time { return c.now }, UID: func() string { return "u" },
-		Format: func() uint32 { return ingress.FormatForwardAuth - 1 },
-	})
-	if _, err := c.try(ing("a/new", "new.test/", auth)); err == nil || !strings.Contains(err.Error(), "requires stored format 13") {
-		t.Errorf("apply = %v, want an error about the format", err)
-	}
-	c.apply(ing("a/stored", "stored.test/changed", auth), ing("a/foreign", "foreign.test/", auth, "+ingressClassName: other"))
 }
 
 func TestAuthHostThatLooksLikeServiceGetsWarning(t *testing.T) {

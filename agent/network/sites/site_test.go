@@ -173,11 +173,10 @@ func TestSkipUnavailable(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, tt := range []struct {
-		format uint32
 		denied error
 		kept   int
-	}{{ingress.Format, nil, 3}, {ingress.Format, errors.New("not an administrator"), 2}, {ingress.Format - 1, nil, 1}} {
-		api := store.New(store.Config{Log: newCluster(t), Format: func() uint32 { return tt.format }})
+	}{{nil, 3}, {errors.New("not an administrator"), 2}} {
+		api := store.New(store.Config{Log: newCluster(t)})
 		if kept, skipped := api.SkipUnavailable(store.Writer{Can: func(authz.Attributes) error { return tt.denied }}, list); len(kept) != tt.kept || len(skipped) != 3-tt.kept {
 			t.Errorf("%+v: SkipUnavailable kept %d objects and skipped %q", tt, len(kept), skipped)
 		}

@@ -25,14 +25,11 @@ func specWithSettings(t *testing.T, settings string) (*corev1.Pod, container.Spe
 
 func TestSettingsReachTheContainer(t *testing.T) {
 	t.Parallel()
-	pod, spec := specWithSettings(t, "pids=100 cpuset=1 oom-score-adj=-1000 umask=077 log-bytes=65536 group=video")
+	_, spec := specWithSettings(t, "pids=100 cpuset=1 oom-score-adj=-1000 umask=077 log-bytes=65536 group=video")
 	got := []any{spec.Resources, spec.Umask, spec.LogLimit, spec.GroupNames}
 	want := []any{container.Resources{PIDs: 100, CPUSet: "1", OOMScoreAdj: oomGuaranteed}, new(uint32(0o77)), int64(65536), []string{"video"}}
 	if diff := cmp.Diff(want, got); diff != "" {
 		t.Errorf("(-want +got):\n%s", diff)
-	}
-	if format, _, err := object.Format(pod); err != nil || format != object.FormatCompose {
-		t.Errorf("format = %d, %v; want %d", format, err, object.FormatCompose)
 	}
 }
 

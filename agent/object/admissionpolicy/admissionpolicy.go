@@ -21,12 +21,6 @@ const (
 	KindBinding = "ValidatingAdmissionPolicyBinding"
 )
 
-// format is the stored format that introduced the kinds.
-const format = 12
-
-// FormatEnforced is the stored format from which policies refuse requests.
-const FormatEnforced = 13
-
 // IsActive reports whether a policy may refuse requests. Earlier releases stored policies that had no
 // effect. These only warn until an administrator activates them, and are marked like role bindings.
 func IsActive(policy kind.Object) bool { return rbac.IsActive(policy) }
@@ -76,7 +70,7 @@ func BindingKind() *kind.Kind {
 
 func describe(name string, rules ...[]schema.Rule) kind.Kind {
 	return kind.Kind{
-		Name: name, APIVersion: admissionv1.SchemeGroupVersion.String(), Manifest: true, Since: format,
+		Name: name, APIVersion: admissionv1.SchemeGroupVersion.String(), Manifest: true,
 		Restore: kind.RestoreLast, Deletion: kind.DeleteAtOnce, Writer: kind.RoleAdmin, Awaits: kind.No, OnDrain: kind.DrainNothing,
 		Without: "Selectable Validate Immutable PodTemplate Scale Index Health RestoreStatus Explain",
 		Fields:  slices.Concat(rules...),

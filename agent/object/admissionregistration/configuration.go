@@ -12,9 +12,6 @@ import (
 	"github.com/skein-dev/skein/agent/object/schema"
 )
 
-// format is the stored format that introduced webhook configurations.
-const format = 12
-
 // A Webhook is an entry of either kind of configuration. A validating webhook has no
 // ReinvocationPolicy.
 type Webhook = v1.MutatingWebhook
@@ -58,7 +55,7 @@ func ValidatingKind() *kind.Kind {
 
 func describe(name string, more ...schema.Rule) kind.Kind {
 	return kind.Kind{
-		Name: name, APIVersion: v1.SchemeGroupVersion.String(), Manifest: true, Since: format,
+		Name: name, APIVersion: v1.SchemeGroupVersion.String(), Manifest: true,
 		Restore: kind.RestoreLast, Deletion: kind.DeleteAtOnce, Writer: kind.RoleAdmin, Awaits: kind.No, OnDrain: kind.DrainNothing,
 		Without: "Selectable Immutable Status PodTemplate Scale Index Health RestoreStatus Explain",
 		Fields: schema.Within("webhooks", slices.Concat(

@@ -14,9 +14,6 @@ import (
 	"github.com/skein-dev/skein/agent/object/schema"
 )
 
-// format is the stored format that introduced the kind.
-const format = 13
-
 // Metrics is the name of the APIService that metrics-server registers. It is accepted so that the
 // chart can be installed, but the cluster keeps serving that API itself.
 const Metrics = "v1beta1.metrics.k8s.io"
@@ -33,7 +30,7 @@ type APIService = v1.APIService
 // APIServiceKind describes APIServices.
 func APIServiceKind() *kind.Kind {
 	return kind.New(kind.Kind{
-		Name: "APIService", APIVersion: v1.SchemeGroupVersion.String(), Manifest: true, Since: format,
+		Name: "APIService", APIVersion: v1.SchemeGroupVersion.String(), Manifest: true,
 		Restore: kind.RestoreLast, Deletion: kind.DeleteAtOnce, Writer: kind.RoleAdmin, Awaits: kind.No, OnDrain: kind.DrainNothing,
 		Without: "Selectable Immutable PodTemplate Scale Index Health RestoreStatus Explain",
 		Fields: slices.Concat(schema.Within("spec", []schema.Rule{schema.Accept(

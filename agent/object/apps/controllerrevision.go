@@ -14,14 +14,11 @@ import (
 	"github.com/skein-dev/skein/agent/object/schema"
 )
 
-// formatControllerRevisions is the stored format that introduced ControllerRevisions.
-const formatControllerRevisions = 13
-
 // ControllerRevisionKind describes the ControllerRevisions in which operators keep the history of
 // their own objects. The cluster only stores them; its own workloads use Revisions.
 func ControllerRevisionKind() *kind.Kind {
 	return kind.New(kind.Kind{
-		Name: "ControllerRevision", APIVersion: "apps/v1", Namespaced: true, Manifest: true, Since: formatControllerRevisions,
+		Name: "ControllerRevision", APIVersion: "apps/v1", Namespaced: true, Manifest: true,
 		Restore: kind.RestoreEarly, Deletion: kind.DeleteAtOnce, Writer: kind.RoleEdit, Awaits: kind.No, OnDrain: kind.DrainNothing,
 		Without: "Selectable Default Spec Status PodTemplate Scale Index Health RestoreStatus Explain",
 		Fields:  []schema.Rule{schema.Accept("data", "revision")},

@@ -15,14 +15,10 @@ import (
 	"github.com/skein-dev/skein/agent/object/schema"
 )
 
-// formatBatch is the stored format that introduced DaemonSets, ReplicaSets and
-// ReplicationControllers.
-const formatBatch = kind.FormatReleased + 3
-
 // DaemonSetKind describes DaemonSets.
 func DaemonSetKind() *kind.Kind {
 	return kind.New(kind.Kind{
-		Name: "DaemonSet", APIVersion: "apps/v1", Short: "ds", Namespaced: true, Manifest: true, Since: formatBatch,
+		Name: "DaemonSet", APIVersion: "apps/v1", Short: "ds", Namespaced: true, Manifest: true,
 		Restore: kind.RestoreLast, Deletion: kind.DeleteOwned, Writer: kind.RoleEdit, Awaits: kind.Yes, OnDrain: kind.DrainLeaves,
 		Without: "Selectable Index RestoreStatus Scale " + kind.WithoutRuns,
 		Fields:  slices.Concat(daemonSetRules, podspec.TemplateFields("spec.template")),

@@ -21,7 +21,7 @@ import (
 // DeploymentKind describes Deployments.
 func DeploymentKind() *kind.Kind {
 	return kind.New(kind.Kind{
-		Name: "Deployment", APIVersion: "apps/v1", Short: "deploy", Namespaced: true, Manifest: true, Since: kind.FormatReleased,
+		Name: "Deployment", APIVersion: "apps/v1", Short: "deploy", Namespaced: true, Manifest: true,
 		Restore: kind.RestoreLast, Deletion: kind.DeleteOwned, Writer: kind.RoleEdit, Awaits: kind.Yes, OnDrain: kind.DrainNothing, Without: "Selectable Index RestoreStatus Selector " + kind.WithoutRuns,
 		Fields: slices.Concat(deploymentRules, podspec.TemplateFields("spec.template")),
 		Pods:   kind.PodTraits{Serve: kind.Yes, RollOut: kind.Yes, Adopted: kind.No, NamedOnce: kind.No},

@@ -16,9 +16,6 @@ func Operated(workload metav1.Object) bool {
 // through the Kubernetes API.
 const AnnotationKubernetesRollout = "skein.dev/kubernetes-rollout"
 
-// FormatKubernetesRollout is the stored format that introduced [AnnotationKubernetesRollout].
-const FormatKubernetesRollout = 13
-
 // FollowsKubernetes reports whether the tool that wrote a workload's template expects the rollout
 // to behave as in Kubernetes. Such a tool would not notice a rollback, and would report a version
 // that does not run.

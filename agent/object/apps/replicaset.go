@@ -18,7 +18,7 @@ import (
 // ReplicaSetKind describes ReplicaSets. Deployments use Revisions instead of ReplicaSets.
 func ReplicaSetKind() *kind.Kind {
 	return kind.New(kind.Kind{
-		Name: "ReplicaSet", APIVersion: "apps/v1", Short: "rs", Namespaced: true, Manifest: true, Since: formatBatch,
+		Name: "ReplicaSet", APIVersion: "apps/v1", Short: "rs", Namespaced: true, Manifest: true,
 		Restore: kind.RestoreLast, Deletion: kind.DeleteOwned, Writer: kind.RoleEdit, Awaits: kind.Yes, OnDrain: kind.DrainReplaces,
 		Without: "Index RestoreStatus " + kind.WithoutRuns, Selectable: []string{"status.replicas"},
 		Fields: slices.Concat([]schema.Rule{
@@ -65,7 +65,7 @@ func ReplicaSetKind() *kind.Kind {
 // Kubernetes core group.
 func ReplicationControllerKind() *kind.Kind {
 	return kind.New(kind.Kind{
-		Name: "ReplicationController", APIVersion: "v1", Short: "rc", Namespaced: true, Manifest: true, Since: formatBatch,
+		Name: "ReplicationController", APIVersion: "v1", Short: "rc", Namespaced: true, Manifest: true,
 		Restore: kind.RestoreLast, Deletion: kind.DeleteOwned, Writer: kind.RoleEdit, Awaits: kind.Yes, OnDrain: kind.DrainReplaces,
 		Without: "Index RestoreStatus Immutable " + kind.WithoutRuns, Selectable: []string{"status.replicas"},
 		Fields: slices.Concat([]schema.Rule{

@@ -18,7 +18,7 @@ import (
 // RevisionKind describes Revisions.
 func RevisionKind() *kind.Kind {
 	return kind.New(kind.Kind{
-		Name: "Revision", APIVersion: kind.Group, Short: "rev", Namespaced: true, Since: kind.FormatReleased,
+		Name: "Revision", APIVersion: kind.Group, Short: "rev", Namespaced: true,
 		Restore: kind.RestoreNever, Deletion: kind.DeleteRefused, Writer: kind.RoleNone, Awaits: kind.No, OnDrain: kind.DrainReplaces,
 		Without: "Fields Selectable Validate Immutable Spec Status Scale Index Health RestoreStatus Explain Selector " + kind.WithoutRuns,
 		Pods:    kind.PodTraits{Serve: kind.Yes, RollOut: kind.No, Adopted: kind.No, NamedOnce: kind.No},
@@ -81,9 +81,6 @@ type RevisionSpec struct {
 	// is nil for other workloads, and before [FormatRevisionDeployment].
 	Deployment *RevisionDeployment `json:"deployment,omitempty"`
 }
-
-// FormatRevisionDeployment is the stored format that introduced RevisionDeployment.
-const FormatRevisionDeployment = 12
 
 // A RevisionDeployment holds what Kubernetes copies from a Deployment to its ReplicaSet. The
 // Kubernetes API shows a Revision as a ReplicaSet, and "kubectl rollout undo" restores the

@@ -25,7 +25,7 @@ const maxSetNameLen = validation.LabelValueMaxLength - 11
 // StatefulSetKind describes StatefulSets.
 func StatefulSetKind() *kind.Kind {
 	return kind.New(kind.Kind{
-		Name: "StatefulSet", APIVersion: "apps/v1", Short: "sts", Namespaced: true, Manifest: true, Since: kind.FormatReleased + 1,
+		Name: "StatefulSet", APIVersion: "apps/v1", Short: "sts", Namespaced: true, Manifest: true,
 		Restore: kind.RestoreLast, Deletion: kind.DeleteOwned, Writer: kind.RoleEdit, Awaits: kind.Yes, OnDrain: kind.DrainReplaces,
 		Without: "Selectable Index RestoreStatus Ended Suspend Runs WarnOnCreate",
 		Fields: slices.Concat(statefulSetRules, claimTemplateRules, retentionRules, podspec.TemplateFields("spec.template"), []schema.Rule{
@@ -51,30 +51,9 @@ func StatefulSetKind() *kind.Kind {
 			rollback := RolledBack(s)
 			return kind.Progress{Summary: StatefulSetText(s) + core.PullSuffix(pods), Done: StatefulSetComplete(s) || rollback != "" && allAvailable(s), Failure: rollback, RolledBack: rollback != ""}
 		},
-		Explain: explainStatefulSet, NewIn: statefulSetFormat, WarnOnUpdate: warnSmallerClaimTemplates,
+		Explain: explainStatefulSet, WarnOnUpdate: warnSmallerClaimTemplates,
 		Selector: func(s *appsv1.StatefulSet) *metav1.LabelSelector { return s.Spec.Selector },
 	})
-}
-
-// statefulSetFormat returns the stored format that s requires and the path of the field that
-// requires it. The first builds with StatefulSets would ignore these fields.
-func statefulSetFormat(s *appsv1.StatefulSet) (uint32, string) {
-	for i := range s.Spec.VolumeClaimTemplates {
-		if claim := &s.Spec.VolumeClaimTemplates[i]; len(claim.OwnerReferences)+len(claim.Finalizers) > 0 {
-			return core.FormatKubernetesAPI, "an owner or finalizer in spec.volumeClaimTemplates"
-		}
-	}
-	const since = kind.FormatReleased + 2
-	policy := s.Spec.PersistentVolumeClaimRetentionPolicy
-	switch r := s.Spec.UpdateStrategy.RollingUpdate; {
-	case r != nil && r.MaxUnavailable != nil:
-		return since, "spec.updateStrategy.rollingUpdate.maxUnavailable"
-	case DeletesClaims(s):
-		return since, "spec.persistentVolumeClaimRetentionPolicy.whenDeleted"
-	case policy != nil && policy.WhenScaled == appsv1.DeletePersistentVolumeClaimRetentionPolicyType:
-		return since, "spec.persistentVolumeClaimRetentionPolicy.whenScaled"
-	}
-	return 0, ""
 }
 
 var statefulSetRules = []schema.Rule{

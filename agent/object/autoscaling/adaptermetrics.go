@@ -1,11 +1,7 @@
 package autoscaling
 
 import (
-	"slices"
-
 	autoscalingv2 "k8s.io/api/autoscaling/v2"
-
-	"github.com/skein-dev/skein/agent/object/kind"
 )
 
 // The API groups through which a metrics adapter serves the metrics of type Pods and External.
@@ -35,9 +31,6 @@ func AdapterWarnings(a *autoscalingv2.HorizontalPodAutoscaler, served func(group
 	return out
 }
 
-// formatAdapterMetrics is the first stored format that supports such autoscalers.
-const formatAdapterMetrics = kind.FormatReleased + 6
-
 // adapterMetric returns the name of a Pods or External metric, or "" for other types.
 func adapterMetric(m *autoscalingv2.MetricSpec) string {
 	switch {
@@ -48,19 +41,4 @@ func adapterMetric(m *autoscalingv2.MetricSpec) string {
 		return m.External.Metric.Name
 	}
 	return ""
-}
-
-func horizontalPodAutoscalerFormat(a *autoscalingv2.HorizontalPodAutoscaler) (format uint32, cause string) {
-	if ScalesToZero(a) {
-		return formatOnDemand, "minReplicas 0"
-	}
-	if slices.ContainsFunc(a.Spec.Metrics, func(m autoscalingv2.MetricSpec) bool { return CountsRequests(m.Object) }) {
-		return formatOnDemand, "the metric " + RequestsPerSecond
-	}
-	for i := range a.Spec.Metrics {
-		if name := adapterMetric(&a.Spec.Metrics[i]); name != "" {
-			return formatAdapterMetrics, "the metric " + name
-		}
-	}
-	return 0, ""
 }

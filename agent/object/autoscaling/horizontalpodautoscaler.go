@@ -19,7 +19,7 @@ import (
 // in workloads that has a Scale function.
 func HorizontalPodAutoscalerKind(workloads ...*kind.Kind) *kind.Kind {
 	return kind.New(kind.Kind{
-		Name: "HorizontalPodAutoscaler", APIVersion: "autoscaling/v2", Short: "hpa", Namespaced: true, Manifest: true, Since: kind.FormatReleased + 1,
+		Name: "HorizontalPodAutoscaler", APIVersion: "autoscaling/v2", Short: "hpa", Namespaced: true, Manifest: true,
 		Restore: kind.RestoreLast, Deletion: kind.DeleteAtOnce, Writer: kind.RoleEdit, Awaits: kind.No, OnDrain: kind.DrainNothing,
 		Without: "Selectable Immutable PodTemplate Scale RestoreStatus",
 		Fields:  horizontalPodAutoscalerRules,
@@ -32,7 +32,7 @@ func HorizontalPodAutoscalerKind(workloads ...*kind.Kind) *kind.Kind {
 		},
 		Spec:   func(a *autoscalingv2.HorizontalPodAutoscaler) any { return &a.Spec },
 		Status: func(next, old *autoscalingv2.HorizontalPodAutoscaler) { next.Status = old.Status },
-		Health: horizontalPodAutoscalerHealth, Explain: explainHorizontalPodAutoscaler, NewIn: horizontalPodAutoscalerFormat,
+		Health: horizontalPodAutoscalerHealth, Explain: explainHorizontalPodAutoscaler,
 		Index: func(a *autoscalingv2.HorizontalPodAutoscaler) []string {
 			return []string{kind.IndexScales + a.Spec.ScaleTargetRef.Kind + "/" + a.Spec.ScaleTargetRef.Name}
 		},

@@ -51,9 +51,6 @@ const (
 	maxIdleTimeout     = 30 * 24 * time.Hour
 )
 
-// formatOnDemand is the first stored format that supports request metrics and scaling to zero.
-const formatOnDemand = kind.FormatReleased + 8
-
 // ScalesToZero reports whether an autoscaler lets its target sleep.
 func ScalesToZero(a *autoscalingv2.HorizontalPodAutoscaler) bool {
 	return a.Spec.MinReplicas != nil && *a.Spec.MinReplicas == 0

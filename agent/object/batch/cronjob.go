@@ -11,7 +11,6 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/skein-dev/skein/agent/object/kind"
-	"github.com/skein-dev/skein/agent/object/podspec"
 	"github.com/skein-dev/skein/agent/object/schedule"
 	"github.com/skein-dev/skein/agent/object/schema"
 )
@@ -23,7 +22,7 @@ const maxCronJobNameLen = 52
 // CronJobKind describes CronJobs.
 func CronJobKind() *kind.Kind {
 	return kind.New(kind.Kind{
-		Name: "CronJob", APIVersion: "batch/v1", Short: "cj", Namespaced: true, Manifest: true, Since: Format,
+		Name: "CronJob", APIVersion: "batch/v1", Short: "cj", Namespaced: true, Manifest: true,
 		Restore: kind.RestoreLast, Deletion: kind.DeleteOwned, Writer: kind.RoleEdit, Awaits: kind.Yes, OnDrain: kind.DrainNothing,
 		Without: "Selectable Immutable Index Scale Selector Ended",
 		Fields:  slices.Concat(cronJobRules, JobSpecFields("spec.jobTemplate.spec")),
@@ -49,7 +48,7 @@ func CronJobKind() *kind.Kind {
 		WarnOnCreate: func(c *batchv1.CronJob, _ []*corev1.Event) []string {
 			return append(warnMisleadingSteps(c), warnNeverDue(c)...)
 		},
-		WarnOnUpdate: warnCronJobChanged, Preview: previewCronJob, NewIn: cronJobFormat,
+		WarnOnUpdate: warnCronJobChanged, Preview: previewCronJob,
 	})
 }
 
@@ -126,20 +125,6 @@ func ScheduleOf(c *batchv1.CronJob) (*schedule.Schedule, error) {
 		return nil, err
 	}
 	return s.StartingAt(c.CreationTimestamp.Time), nil
-}
-
-// formatIntervals is the first stored format whose builds parse "@every" and schedules that are
-// never due.
-const formatIntervals = 12
-
-func cronJobFormat(c *batchv1.CronJob) (format uint32, cause string) {
-	if len(c.Spec.JobTemplate.Finalizers) > 0 {
-		return podspec.FormatIgnored, "spec.jobTemplate.metadata.finalizers"
-	}
-	if s, err := schedule.Parse(c.Spec.Schedule, time.UTC); err == nil && (s.Interval() > 0 || s.Never()) {
-		return formatIntervals, "spec.schedule"
-	}
-	return 0, ""
 }
 
 // Suspended reports whether a CronJob is suspended.

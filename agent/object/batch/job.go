@@ -18,13 +18,10 @@ import (
 	"github.com/skein-dev/skein/agent/object/schema"
 )
 
-// Format is the stored format that introduced the kinds of this group.
-const Format = kind.FormatReleased + 3
-
 // JobKind describes Jobs.
 func JobKind() *kind.Kind {
 	return kind.New(kind.Kind{
-		Name: "Job", APIVersion: "batch/v1", Namespaced: true, Manifest: true, Since: Format,
+		Name: "Job", APIVersion: "batch/v1", Namespaced: true, Manifest: true,
 		Restore: kind.RestoreLast, Deletion: kind.DeleteOwned, Writer: kind.RoleEdit, Awaits: kind.Yes, OnDrain: kind.DrainReplaces,
 		Without: "Index Scale Runs WarnOnUpdate", Selectable: []string{"status.successful"},
 		Fields: slices.Concat(JobSpecFields("spec"), []schema.Rule{schema.ClusterSets("status")}),

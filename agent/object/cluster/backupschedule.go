@@ -15,28 +15,11 @@ import (
 const (
 	// KindBackupSchedule is the name of the kind BackupSchedule.
 	KindBackupSchedule = "BackupSchedule"
-	// FormatBackupSchedule is the stored format that introduced BackupSchedules.
-	FormatBackupSchedule = 12
-	// FormatIncrementalBackups is the stored format that introduced BackupScheduleSpec.Incremental.
-	FormatIncrementalBackups = 13
-	// FormatBucketCA is the stored format from which a schedule can have a certificate authority.
-	FormatBucketCA = 13
-	// FormatBucketAddressing is the stored format from which a schedule can have an addressing style.
-	FormatBucketAddressing = 14
-	// FormatPaused is the stored format that introduced paused BackupSchedules and
-	// NotificationTargets. Older builds would run them.
-	FormatPaused = 13
-	// FormatBackupRetention is the stored format that introduced BackupRetention and CheckPacks, which
-	// an older leader would ignore, and the fields of BackupScheduleStatus that follow Error.
-	FormatBackupRetention = 14
-	// FormatPartialCheck is the stored format that introduced CheckPercent and PackCheck.Offset.
-	FormatPartialCheck = 15
 )
 
 // BackupScheduleKind describes BackupSchedules.
 func BackupScheduleKind() *kind.Kind {
 	k := internalKind(KindBackupSchedule, "")
-	k.Since = FormatBackupSchedule
 	return kind.New(k, kind.Parts[BackupSchedule]{})
 }
 

@@ -88,13 +88,11 @@ type PackCheck struct {
 // DefaultCheckPercent keeps the downloads of a month below half of the stored data.
 const DefaultCheckPercent = 10
 
-// CheckedPercent returns the share of the packs that each check reads at a stored format.
-func (s *BackupScheduleSpec) CheckedPercent(format uint32) int {
+// CheckedPercent returns the share of the packs that each check reads.
+func (s *BackupScheduleSpec) CheckedPercent() int {
 	switch {
 	case !s.CheckPacks:
 		return 0
-	case format < FormatPartialCheck: // the offset cannot be stored yet
-		return 100
 	case s.CheckPercent != nil:
 		return *s.CheckPercent
 	}

@@ -14,16 +14,12 @@ const (
 	KindDockerProject = "DockerProject"
 	// DockerProjectName is the name of the only DockerProject of a namespace.
 	DockerProjectName = "project"
-	// FormatDockerProject is the stored format that introduced DockerProjects. An older node would run
-	// a project that Docker owns.
-	FormatDockerProject = 16
 )
 
 // DockerProjectKind describes DockerProjects.
 func DockerProjectKind() *kind.Kind {
 	k := internalKind(KindDockerProject, "")
 	k.Namespaced = true
-	k.Since = FormatDockerProject
 	return kind.New(k, kind.Parts[DockerProject]{})
 }
 

@@ -16,7 +16,7 @@ import (
 // ImageKind describes Images.
 func ImageKind() *kind.Kind {
 	return kind.New(kind.Kind{
-		Name: "Image", APIVersion: kind.Group, Short: "img", Since: kind.FormatReleased,
+		Name: "Image", APIVersion: kind.Group, Short: "img",
 		Restore: kind.RestoreNever, Deletion: kind.DeleteAtOnce, Writer: kind.RoleNone, Awaits: kind.No, OnDrain: kind.DrainNothing,
 		Without: "Fields Selectable Default Validate Immutable Spec Status PodTemplate Scale Health RestoreStatus Explain",
 	}, kind.Parts[Image]{

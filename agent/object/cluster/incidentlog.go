@@ -11,14 +11,11 @@ const (
 	KindIncidentLog = "IncidentLog"
 	// IncidentLogName is the name of the only IncidentLog.
 	IncidentLogName = "cluster"
-	// FormatIncidentLog is the stored format that introduced it.
-	FormatIncidentLog = 15
 )
 
 // IncidentLogKind describes the IncidentLog.
 func IncidentLogKind() *kind.Kind {
 	k := internalKind(KindIncidentLog, "")
-	k.Since = FormatIncidentLog
 	return kind.New(k, kind.Parts[IncidentLog]{})
 }
 

@@ -11,7 +11,7 @@ import (
 // internalKind returns the base descriptor of an internal kind with few objects.
 func internalKind(name, plural string) kind.Kind {
 	return kind.Kind{
-		Name: name, APIVersion: kind.Group, Plural: plural, Internal: true, Since: kind.FormatReleased, NoLabelIndex: true,
+		Name: name, APIVersion: kind.Group, Plural: plural, Internal: true, NoLabelIndex: true,
 		Restore: kind.RestoreNever, Deletion: kind.DeleteRefused, Writer: kind.RoleNone, Awaits: kind.No, OnDrain: kind.DrainNothing, Without: kind.WithoutParts,
 	}
 }
@@ -38,8 +38,6 @@ type Token struct {
 }
 
 const (
-	// FormatTokenUse is the stored format from which Token.LastUsed is recorded.
-	FormatTokenUse = 15
 	// TokenUseInterval is its precision.
 	TokenUseInterval = time.Hour
 )

@@ -14,20 +14,15 @@ const (
 	KindNotificationSilence = "NotificationSilence"
 )
 
-// FormatNotifications is the stored format that introduced notifications.
-const FormatNotifications = 12
-
 // NotificationTargetKind describes NotificationTargets.
 func NotificationTargetKind() *kind.Kind {
 	k := internalKind(KindNotificationTarget, "")
-	k.Since = FormatNotifications
 	return kind.New(k, kind.Parts[NotificationTarget]{})
 }
 
 // NotificationSilenceKind describes NotificationSilences.
 func NotificationSilenceKind() *kind.Kind {
 	k := internalKind(KindNotificationSilence, "")
-	k.Since = FormatNotifications
 	return kind.New(k, kind.Parts[NotificationSilence]{})
 }
 

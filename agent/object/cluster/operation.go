@@ -13,16 +13,11 @@ const (
 	KindOperation = "Operation"
 	// OperationName is the name of the only Operation, so that two operations exclude each other.
 	OperationName = "current"
-	// FormatMaintenance is the stored format that introduced Operations and RebootWindows.
-	FormatMaintenance = 13
-	// FormatReplacement introduced OperationReplacement, which an older leader would take for a reboot.
-	FormatReplacement = 14
 )
 
 // OperationKind describes the Operation.
 func OperationKind() *kind.Kind {
 	k := internalKind(KindOperation, "")
-	k.Since = FormatMaintenance
 	return kind.New(k, kind.Parts[Operation]{})
 }
 

@@ -14,15 +14,11 @@ const (
 	KindOrigin = "Origin"
 	// OriginName is the name of the only Origin.
 	OriginName = "cluster"
-	// FormatOrigin is the stored format that introduced the Origin. An older leader would run the
-	// backups that it pauses.
-	FormatOrigin = 14
 )
 
 // OriginKind describes the Origin.
 func OriginKind() *kind.Kind {
 	k := internalKind(KindOrigin, "")
-	k.Since = FormatOrigin
 	return kind.New(k, kind.Parts[Origin]{})
 }
 

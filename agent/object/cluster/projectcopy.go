@@ -11,17 +11,11 @@ import (
 const (
 	// KindProjectCopy is the name of the kind ProjectCopy.
 	KindProjectCopy = "ProjectCopy"
-	// FormatProjectCopy is the stored format that introduced ProjectCopies. An older leader or node
-	// would not isolate them.
-	FormatProjectCopy = 14
-	// FormatPreviewAccess is the stored format that introduced ProjectCopy.SourceUID.
-	FormatPreviewAccess = 15
 )
 
 // ProjectCopyKind describes ProjectCopies.
 func ProjectCopyKind() *kind.Kind {
 	k := internalKind(KindProjectCopy, "projectcopies")
-	k.Since = FormatProjectCopy
 
 	return kind.New(k, kind.Parts[ProjectCopy]{})
 }

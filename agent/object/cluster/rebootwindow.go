@@ -18,7 +18,6 @@ const (
 // RebootWindowKind describes the RebootWindow.
 func RebootWindowKind() *kind.Kind {
 	k := internalKind(KindRebootWindow, "")
-	k.Since = FormatMaintenance
 	return kind.New(k, kind.Parts[RebootWindow]{})
 }
 

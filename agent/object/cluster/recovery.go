@@ -13,14 +13,11 @@ const (
 	KindRecovery = "Recovery"
 	// RecoveryName is the name of the only Recovery.
 	RecoveryName = "last"
-	// FormatRecovery is the stored format that introduced it.
-	FormatRecovery = 16
 )
 
 // RecoveryKind describes the Recovery.
 func RecoveryKind() *kind.Kind {
 	k := internalKind(KindRecovery, "recoveries")
-	k.Since = FormatRecovery
 	return kind.New(k, kind.Parts[Recovery]{})
 }
 

@@ -11,14 +11,11 @@ import (
 	"github.com/skein-dev/skein/agent/object/schema"
 )
 
-// formatLeases is the stored format that introduced Leases.
-const formatLeases = 12
-
 // LeaseKind describes Leases, with which programs elect a leader. The cluster only stores them.
 // They are not restored from backups, because their holders no longer run.
 func LeaseKind() *kind.Kind {
 	return kind.New(kind.Kind{
-		Name: "Lease", APIVersion: "coordination.k8s.io/v1", Namespaced: true, Manifest: true, Since: formatLeases,
+		Name: "Lease", APIVersion: "coordination.k8s.io/v1", Namespaced: true, Manifest: true,
 		Restore: kind.RestoreNever, Deletion: kind.DeleteAtOnce, Writer: kind.RoleEdit, Awaits: kind.No, OnDrain: kind.DrainNothing,
 		Without: "Selectable Default Immutable Spec Status PodTemplate Scale Index Health RestoreStatus Explain",
 		Fields: schema.Within("spec", []schema.Rule{

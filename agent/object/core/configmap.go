@@ -14,7 +14,7 @@ import (
 // ConfigMapKind describes ConfigMaps.
 func ConfigMapKind() *kind.Kind {
 	return kind.New(kind.Kind{
-		Name: "ConfigMap", APIVersion: "v1", Short: "cm", Namespaced: true, Manifest: true, Since: kind.FormatReleased,
+		Name: "ConfigMap", APIVersion: "v1", Short: "cm", Namespaced: true, Manifest: true,
 		Restore: kind.RestoreEarly, Deletion: kind.DeleteAtOnce, Writer: kind.RoleEdit, Awaits: kind.No, OnDrain: kind.DrainNothing, Without: "Selectable Default Spec Status PodTemplate Scale Index Health RestoreStatus Explain",
 		Fields: configMapRules,
 	}, kind.Parts[corev1.ConfigMap]{Columns: configMapColumns, Validate: validateConfigMap, Immutable: immutableConfigMap})

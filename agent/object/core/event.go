@@ -15,7 +15,7 @@ import (
 // EventKind describes Events.
 func EventKind() *kind.Kind {
 	return kind.New(kind.Kind{
-		Name: "Event", APIVersion: "v1", Short: "ev", Namespaced: true, Since: kind.FormatReleased, NoLabelIndex: true, FreeName: true,
+		Name: "Event", APIVersion: "v1", Short: "ev", Namespaced: true, NoLabelIndex: true, FreeName: true,
 		Restore: kind.RestoreNever, Deletion: kind.DeleteAtOnce, Writer: kind.RoleNone, Awaits: kind.No, OnDrain: kind.DrainNothing,
 		Without:    "Fields Default Immutable Spec Status PodTemplate Scale Health RestoreStatus Explain",
 		Selectable: []string{"involvedObject.kind", "involvedObject.name", "involvedObject.namespace", "involvedObject.uid", "reason", "type"},

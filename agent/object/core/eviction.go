@@ -51,9 +51,6 @@ func EvictionOf(p *corev1.Pod) (why string, block EvictionBlock, evicted bool) {
 	if c.Status != corev1.ConditionTrue {
 		return "", EvictionBlock{}, false
 	}
-	if why, block, found := blockInText(c.Message); found {
-		return why, block, true
-	}
 	if b := PodCondition(p, EvictionBlocked); b.Status == corev1.ConditionTrue && b.LastTransitionTime.Equal(&c.LastTransitionTime) {
 		block = EvictionBlock{b.Reason, b.Message}
 	}
@@ -92,23 +89,6 @@ const (
 	permanentPrefix = "it can never leave: "
 	noRoomPrefix    = "nothing else would run it: "
 )
-
-// blockInText parses the reason why an eviction is blocked from the DisruptionTarget message.
-// Older leaders (early stored format 4) append the reason to that message, and can still do so in a
-// mixed-version cluster. Remove this function together with support for format 4.
-func blockInText(message string) (why string, block EvictionBlock, found bool) {
-	why, text, found := strings.Cut(message, "; it stays: ")
-	if !found {
-		return message, EvictionBlock{}, false
-	}
-	block = EvictionBlock{BlockedByBudget, text}
-	if strings.HasPrefix(text, permanentPrefix) {
-		block.Reason = BlockedPermanently
-	} else if strings.HasPrefix(text, noRoomPrefix) {
-		block.Reason = BlockedByRoom
-	}
-	return why, block, true
-}
 
 // HasNoExecuteTaint reports whether a node has a taint that evicts running Pods.
 func HasNoExecuteTaint(n *corev1.Node) bool {

@@ -18,16 +18,8 @@ func TestEvictionBlockRoundTrip(t *testing.T) {
 	for _, want := range []EvictionBlock{BlockByBudgets([]string{"web"}, false), BlockByBudgets([]string{"web"}, true), BlockByRoom("3 nodes are full")} {
 		current := evicted(why, 1)
 		SetEvictionBlock(current, want)
-		// Older leaders (early stored format 4) append the blocking reason to the message.
-		legacy := evicted(why+"; it stays: "+want.Message, 1)
-		for form, p := range map[string]*corev1.Pod{"condition": current, "text": legacy} {
-			if got, block, ok := EvictionOf(p); !ok || got != why || block != want {
-				t.Errorf("%s: got %q, %+v, want %+v", form, got, block, want)
-			}
-		}
-		SetEvictionBlock(legacy, want)
-		if c := PodCondition(legacy, corev1.DisruptionTarget); c.Message != why {
-			t.Errorf("message still contains the blocking reason: %q", c.Message)
+		if got, block, ok := EvictionOf(current); !ok || got != why || block != want {
+			t.Errorf("got %q, %+v, want %+v", got, block, want)
 		}
 	}
 }

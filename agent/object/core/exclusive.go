@@ -5,13 +5,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-
-	"github.com/skein-dev/skein/internal/project/discovery"
 )
-
-// FormatExclusiveNamespace is the stored format that introduced [AnnotationExclusive] on a
-// Namespace. Older leaders ignore it there.
-const FormatExclusiveNamespace = 14
 
 // AnnotationExclusiveByNamespace is set by the cluster on a Pod that got [AnnotationExclusive] from
 // its Namespace instead of its template.
@@ -34,14 +28,4 @@ func InheritExclusive(p *corev1.Pod) {
 		metav1.SetMetaDataAnnotation(&p.ObjectMeta, AnnotationExclusive, "true")
 		metav1.SetMetaDataAnnotation(&p.ObjectMeta, AnnotationExclusiveByNamespace, "true")
 	}
-}
-
-func namespaceFormat(ns *corev1.Namespace) (format uint32, cause string) {
-	if discovery.Granted(ns.Annotations) || len(discovery.Named(ns.Annotations)) > 0 {
-		return discovery.Format, "the discovery socket"
-	}
-	if Exclusive(ns.Annotations) {
-		return FormatExclusiveNamespace, "the annotation " + AnnotationExclusive
-	}
-	return 0, ""
 }

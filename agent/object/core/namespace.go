@@ -17,11 +17,11 @@ import (
 // NamespaceKind describes Namespaces.
 func NamespaceKind() *kind.Kind {
 	return kind.New(kind.Kind{
-		Name: "Namespace", APIVersion: "v1", Short: "ns", Manifest: true, Since: kind.FormatReleased,
+		Name: "Namespace", APIVersion: "v1", Short: "ns", Manifest: true,
 		Restore: kind.RestoreFirst, Deletion: kind.DeleteContents, Writer: kind.RoleEdit, Awaits: kind.No, OnDrain: kind.DrainNothing, Without: "Immutable Spec PodTemplate Scale Index Health RestoreStatus Explain",
 		Fields: []schema.Rule{schema.ClusterSets("spec", "status")}, Selectable: []string{"status.phase"},
 	}, kind.Parts[corev1.Namespace]{
-		Columns: namespaceColumns, Validate: validatePolicies, NewIn: namespaceFormat,
+		Columns: namespaceColumns, Validate: validatePolicies,
 		Default: func(n *corev1.Namespace) {
 			if n.Status.Phase == "" {
 				n.Status.Phase = corev1.NamespaceActive

@@ -16,10 +16,6 @@ import (
 // It asks the Pod's node to pull the successor's images. See [NextImages].
 const AnnotationNextImages = "skein.dev/next-images"
 
-// FormatNextImages is the stored format that introduced [AnnotationNextImages]. A node of an
-// earlier build would never answer the request.
-const FormatNextImages = 13
-
 // Reasons of the condition with which a node answers [AnnotationNextImages]. After a failure, the
 // reason is that of a container whose image cannot be pulled.
 const (

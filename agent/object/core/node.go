@@ -19,10 +19,10 @@ import (
 // NodeKind describes Nodes.
 func NodeKind() *kind.Kind {
 	return kind.New(kind.Kind{
-		Name: "Node", APIVersion: "v1", Short: "no", Since: kind.FormatReleased, NoLabelIndex: true,
+		Name: "Node", APIVersion: "v1", Short: "no", NoLabelIndex: true,
 		Restore: kind.RestoreNever, Deletion: kind.DeleteRefused, Writer: kind.RoleAdmin, Awaits: kind.No, OnDrain: kind.DrainNothing,
 		Without: "Default Immutable Status PodTemplate Scale Index RestoreStatus", Fields: nodeRules, Selectable: []string{"spec.unschedulable"},
-	}, kind.Parts[corev1.Node]{Columns: nodeColumns, Validate: validateNode, NewIn: nodeFormat, Spec: func(n *corev1.Node) any { return &n.Spec }, Health: nodeHealth, Explain: explainNode})
+	}, kind.Parts[corev1.Node]{Columns: nodeColumns, Validate: validateNode, Spec: func(n *corev1.Node) any { return &n.Spec }, Health: nodeHealth, Explain: explainNode})
 }
 
 var nodeRules = []schema.Rule{
@@ -32,21 +32,6 @@ var nodeRules = []schema.Rule{
 	schema.ClusterSets("spec.taints.timeAdded"),
 	schema.Refuse("it applies to in-place resizing, but skein replaces Pods when their resources change", "spec.podPreemptionPolicy"),
 	schema.Refuse("it is deprecated in Kubernetes", "spec.externalID", "spec.configSource"),
-}
-
-// formatTaints is the stored format that introduced taints.
-const formatTaints = kind.FormatReleased + 3
-
-func nodeFormat(n *corev1.Node) (format uint32, cause string) {
-	for name := range n.Status.Capacity {
-		if podspec.IsExtended(name) { // an older leader would erase it
-			return podspec.FormatExtended, "an extended resource in status.capacity"
-		}
-	}
-	if len(n.Spec.Taints) > 0 {
-		return formatTaints, "spec.taints"
-	}
-	return 0, ""
 }
 
 func validateNode(p *schema.Problems, n *corev1.Node) {

@@ -19,7 +19,7 @@ import (
 // PodKind describes Pods.
 func PodKind() *kind.Kind {
 	return kind.New(kind.Kind{
-		Name: "Pod", APIVersion: "v1", Short: "po", Namespaced: true, Manifest: true, Since: kind.FormatReleased,
+		Name: "Pod", APIVersion: "v1", Short: "po", Namespaced: true, Manifest: true,
 		Restore: kind.RestoreLast, Deletion: kind.DeleteInOrder, Writer: kind.RoleEdit, Awaits: kind.Yes, OnDrain: kind.DrainForces, Without: "Validate Scale Selector Suspend Runs WarnOnCreate WarnOnUpdate",
 		Fields:     append(schema.Within("spec", podspec.Fields), schema.ClusterSets("status")),
 		Selectable: []string{"spec.nodeName", "status.phase", "status.podIP", "spec.restartPolicy"},

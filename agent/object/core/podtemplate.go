@@ -9,14 +9,11 @@ import (
 	"github.com/skein-dev/skein/agent/object/schema"
 )
 
-// formatPodTemplates is the stored format that introduced the kind PodTemplate.
-const formatPodTemplates = 13
-
 // PodTemplateKind describes PodTemplates. The cluster only stores them. The rules for Pods apply
 // when a client creates a Pod from one.
 func PodTemplateKind() *kind.Kind {
 	return kind.New(kind.Kind{
-		Name: "PodTemplate", APIVersion: "v1", Namespaced: true, Manifest: true, Since: formatPodTemplates,
+		Name: "PodTemplate", APIVersion: "v1", Namespaced: true, Manifest: true,
 		Restore: kind.RestoreEarly, Deletion: kind.DeleteAtOnce, Writer: kind.RoleEdit, Awaits: kind.No, OnDrain: kind.DrainNothing,
 		Without: "Selectable Default Immutable Status PodTemplate Scale Index Health RestoreStatus Explain",
 		Fields:  []schema.Rule{schema.AcceptAll("template")},

@@ -113,10 +113,6 @@ func HasLeasedVolume(annotations map[string]string) bool {
 	return PodVolumesOf(annotations).Any(func(v PodVolume) bool { return v.Leased })
 }
 
-// FormatLateLease is the first stored format in which a running Pod can be put under a lease. An
-// older leader would ignore PodVolume.Late, and rely on a lease that may not exist.
-const FormatLateLease = 13
-
 // PodLeased is the condition with which a node confirms that it enforces a lease that was requested
 // after the Pod was scheduled.
 const PodLeased corev1.PodConditionType = "skein.dev/Leased"

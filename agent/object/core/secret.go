@@ -9,29 +9,16 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/skein-dev/skein/agent/object/kind"
-	"github.com/skein-dev/skein/agent/object/podspec"
 	"github.com/skein-dev/skein/agent/object/schema"
 )
 
 // SecretKind describes Secrets.
 func SecretKind() *kind.Kind {
 	return kind.New(kind.Kind{
-		Name: "Secret", APIVersion: "v1", Namespaced: true, Manifest: true, Since: kind.FormatReleased,
+		Name: "Secret", APIVersion: "v1", Namespaced: true, Manifest: true,
 		Restore: kind.RestoreEarly, Deletion: kind.DeleteAtOnce, Writer: kind.RoleEdit, Awaits: kind.No, OnDrain: kind.DrainNothing, Without: "Selectable Spec Status PodTemplate Scale Index Health RestoreStatus Explain",
 		Fields: secretRules,
-	}, kind.Parts[corev1.Secret]{Columns: secretColumns, Default: defaultSecret, Validate: validateSecret, Immutable: immutableSecret, NewIn: secretFormat})
-}
-
-// secretFormat requires a newer format for ServiceAccount token Secrets, which older voters do not
-// populate, and for kubectl's copy of the values, which they do not encrypt.
-func secretFormat(s *corev1.Secret) (format uint32, cause string) {
-	if _, ok := s.Annotations[corev1.LastAppliedConfigAnnotation]; ok {
-		return FormatKubernetesAPI, "the annotation " + corev1.LastAppliedConfigAnnotation
-	}
-	if s.Type == corev1.SecretTypeServiceAccountToken {
-		return podspec.FormatToken, "the type " + string(s.Type)
-	}
-	return 0, ""
+	}, kind.Parts[corev1.Secret]{Columns: secretColumns, Default: defaultSecret, Validate: validateSecret, Immutable: immutableSecret})
 }
 
 var secretRules = []schema.Rule{schema.Accept("data", "stringData", "immutable", "type")}

@@ -9,10 +9,6 @@ import (
 	"github.com/skein-dev/skein/agent/object/schema"
 )
 
-// FormatAccounts is the stored format that introduced ServiceAccounts and the Pod fields that refer
-// to them.
-const FormatAccounts = kind.FormatReleased + 4
-
 // DefaultAccount is the ServiceAccount of Pods that do not specify one. It does not need to exist
 // as an object.
 const DefaultAccount = "default"
@@ -25,28 +21,17 @@ const (
 	APITokenMount      = "mount"
 )
 
-// FormatKubernetesAPI is the stored format that introduced the Kubernetes API.
-const FormatKubernetesAPI = 12
-
 // ServiceAccountKind describes ServiceAccounts.
 func ServiceAccountKind() *kind.Kind {
 	return kind.New(kind.Kind{
-		Name: "ServiceAccount", APIVersion: "v1", Short: "sa", Namespaced: true, Manifest: true, Since: FormatAccounts,
+		Name: "ServiceAccount", APIVersion: "v1", Short: "sa", Namespaced: true, Manifest: true,
 		Restore: kind.RestoreEarly, Deletion: kind.DeleteAtOnce, Writer: kind.RoleEdit, Awaits: kind.No, OnDrain: kind.DrainNothing,
 		Without: "Selectable Default Validate Immutable Spec Status PodTemplate Scale Index Health RestoreStatus Explain",
 		Fields: []schema.Rule{
 			schema.Accept("automountServiceAccountToken", "secrets.name", "imagePullSecrets.name"),
 			schema.ClusterSets("secrets.kind", "secrets.namespace", "secrets.uid", "secrets.apiVersion", "secrets.resourceVersion", "secrets.fieldPath"),
 		},
-	}, kind.Parts[corev1.ServiceAccount]{Columns: serviceAccountColumns, NewIn: serviceAccountFormat})
-}
-
-// serviceAccountFormat requires a newer format for imagePullSecrets, which older leaders ignore.
-func serviceAccountFormat(a *corev1.ServiceAccount) (format uint32, cause string) {
-	if len(a.ImagePullSecrets) > 0 {
-		return FormatKubernetesAPI, "imagePullSecrets"
-	}
-	return 0, ""
+	}, kind.Parts[corev1.ServiceAccount]{Columns: serviceAccountColumns})
 }
 
 // AccountOf returns the name of the ServiceAccount that a Pod runs as.

@@ -1,8 +1,5 @@
 package core
 
-// FormatTokenAccount is the stored format that introduced the following annotations.
-const FormatTokenAccount = 13
-
 // The leader records on each Secret of type service-account-token which ServiceAccount its token
 // belongs to. The first token of a Secret does not contain the UID of its account, because the
 // Secret may be created first, and because release 0.3.0 issued such tokens.

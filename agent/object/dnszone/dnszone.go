@@ -11,13 +11,10 @@ import (
 // KindName is the name of the kind.
 const KindName = "DNSZone"
 
-// Format is the stored format that introduced DNSZones.
-const Format = 13
-
 // Kind describes DNSZones. The kind is internal, so only DNSService can change where a token is sent.
 func Kind() *kind.Kind {
 	return kind.New(kind.Kind{
-		Name: KindName, APIVersion: kind.Group, Internal: true, Since: Format, NoLabelIndex: true,
+		Name: KindName, APIVersion: kind.Group, Internal: true, NoLabelIndex: true,
 		Restore: kind.RestoreNever, Deletion: kind.DeleteRefused, Writer: kind.RoleNone, Awaits: kind.No, OnDrain: kind.DrainNothing,
 		Without: kind.WithoutParts,
 	}, kind.Parts[DNSZone]{})

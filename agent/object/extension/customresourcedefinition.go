@@ -13,16 +13,13 @@ import (
 	"github.com/skein-dev/skein/agent/object/schema"
 )
 
-// Format is the stored format that introduced CustomResourceDefinitions and custom objects.
-const Format = 12
-
 type definition = apiextensionsv1.CustomResourceDefinition
 
 // CustomResourceDefinitionKind describes CustomResourceDefinitions. Package crd validates them and
 // computes their status, because that requires the schema packages and the other definitions.
 func CustomResourceDefinitionKind() *kind.Kind {
 	return kind.New(kind.Kind{
-		Name: "CustomResourceDefinition", APIVersion: "apiextensions.k8s.io/v1", Short: "crd", Manifest: true, Since: Format,
+		Name: "CustomResourceDefinition", APIVersion: "apiextensions.k8s.io/v1", Short: "crd", Manifest: true,
 		Restore: kind.RestoreFirst, Deletion: kind.DeleteAtOnce, Writer: kind.RoleAdmin, Awaits: kind.No, OnDrain: kind.DrainNothing,
 		Without: "Selectable Validate Immutable PodTemplate Scale Index Explain",
 		Fields:  []schema.Rule{schema.AcceptAll("spec"), schema.ClusterSets("status")},

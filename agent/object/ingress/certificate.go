@@ -193,7 +193,7 @@ func CertificateSecret(host string) string {
 // TLSCertificateKind describes TLSCertificates. Users may only change their metadata.
 func TLSCertificateKind() *kind.Kind {
 	return kind.New(kind.Kind{
-		Name: "TLSCertificate", APIVersion: kind.Group, Short: "cert", Since: Format, FreeName: true,
+		Name: "TLSCertificate", APIVersion: kind.Group, Short: "cert", FreeName: true,
 		Restore: kind.RestoreNever, Deletion: kind.DeleteRefused, Writer: kind.RoleEdit, Awaits: kind.No, OnDrain: kind.DrainNothing,
 		Without: "Selectable Default Validate Immutable Spec PodTemplate Scale Index RestoreStatus",
 		Fields:  []schema.Rule{schema.ClusterSets("spec", "status")},

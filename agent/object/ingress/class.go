@@ -17,7 +17,7 @@ const AnnotationClass = "kubernetes.io/ingress.class"
 // IngressClassKind describes IngressClasses.
 func IngressClassKind() *kind.Kind {
 	return kind.New(kind.Kind{
-		Name: "IngressClass", APIVersion: "networking.k8s.io/v1", Plural: "ingressclasses", Manifest: true, Since: Format,
+		Name: "IngressClass", APIVersion: "networking.k8s.io/v1", Plural: "ingressclasses", Manifest: true,
 		Restore: kind.RestoreEarly, Deletion: kind.DeleteAtOnce, Writer: kind.RoleAdmin, Awaits: kind.No, OnDrain: kind.DrainNothing,
 		Without: "Selectable Status PodTemplate Scale Index Health RestoreStatus Explain",
 		Fields: []schema.Rule{schema.Accept(

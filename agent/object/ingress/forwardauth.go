@@ -16,9 +16,6 @@ import (
 	"github.com/skein-dev/skein/internal/network/route"
 )
 
-// FormatForwardAuth is the stored format that introduced forward authentication.
-const FormatForwardAuth = 13
-
 // AnnotationAuthURL enables forward authentication.
 const AnnotationAuthURL = NginxPrefix + "auth-url"
 

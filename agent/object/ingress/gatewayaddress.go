@@ -84,7 +84,7 @@ func GatewayAddressName(namespace, gateway string) string { return digest(namesp
 // GatewayAddressKind describes GatewayAddresses.
 func GatewayAddressKind() *kind.Kind {
 	return kind.New(kind.Kind{
-		Name: "GatewayAddress", APIVersion: kind.Group, Internal: true, Since: Format, FreeName: true, NoLabelIndex: true,
+		Name: "GatewayAddress", APIVersion: kind.Group, Internal: true, FreeName: true, NoLabelIndex: true,
 		Restore: kind.RestoreNever, Deletion: kind.DeleteRefused, Writer: kind.RoleNone, Awaits: kind.No, OnDrain: kind.DrainNothing,
 		Without: kind.WithoutParts,
 	}, kind.Parts[GatewayAddress]{})

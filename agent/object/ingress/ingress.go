@@ -25,7 +25,7 @@ const (
 // IngressKind describes Ingresses.
 func IngressKind() *kind.Kind {
 	return kind.New(kind.Kind{
-		Name: "Ingress", APIVersion: "networking.k8s.io/v1", Plural: "ingresses", Short: "ing", Namespaced: true, Manifest: true, Since: Format,
+		Name: "Ingress", APIVersion: "networking.k8s.io/v1", Plural: "ingresses", Short: "ing", Namespaced: true, Manifest: true,
 		Restore: kind.RestoreLast, Deletion: kind.DeleteAtOnce, Writer: kind.RoleEdit, Awaits: kind.No, OnDrain: kind.DrainNothing,
 		Without: "Selectable Default Immutable PodTemplate Scale Health RestoreStatus Explain",
 		Fields: slices.Concat([]schema.Rule{

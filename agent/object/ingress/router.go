@@ -21,7 +21,7 @@ import (
 // RouterKind describes the Router.
 func RouterKind() *kind.Kind {
 	return kind.New(kind.Kind{
-		Name: "Router", APIVersion: kind.Group, Manifest: true, Since: Format,
+		Name: "Router", APIVersion: kind.Group, Manifest: true,
 		Restore: kind.RestoreEarly, Deletion: kind.DeleteAtOnce, Writer: kind.RoleAdmin, Awaits: kind.No, OnDrain: kind.DrainNothing,
 		Without: "Selectable Default Immutable Status PodTemplate Scale Index Health RestoreStatus Explain",
 		Fields: []schema.Rule{schema.Accept(
@@ -29,19 +29,7 @@ func RouterKind() *kind.Kind {
 			"spec.sharedHosts.host", "spec.sharedHosts.namespaces", "spec.acme.directory", "spec.acme.email", "spec.acme.caBundle",
 			"spec.acme.externalAccountBinding.keyID", "spec.acme.externalAccountBinding.secretName",
 		)},
-	}, kind.Parts[Router]{Columns: routerColumns, Validate: validateRouter, NewIn: routerFormat, Spec: func(r *Router) any { return &r.Spec }})
-}
-
-func routerFormat(r *Router) (format uint32, cause string) {
-	switch {
-	case r.Spec.UnderscoresInHeaders:
-		return FormatHeaders, "spec.underscoresInHeaders"
-	case r.Spec.HSTS != "":
-		return FormatHeaders, "spec.hsts"
-	case r.Spec.ACME.ExternalAccountBinding != AccountBinding{}:
-		return FormatAccountBinding, "spec.acme.externalAccountBinding"
-	}
-	return 0, ""
+	}, kind.Parts[Router]{Columns: routerColumns, Validate: validateRouter, Spec: func(r *Router) any { return &r.Spec }})
 }
 
 // DeepCopyObject implements runtime.Object.

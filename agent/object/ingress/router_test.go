@@ -24,8 +24,5 @@ func TestAccountBinding(t *testing.T) {
 		if got := fmt.Sprint(p); strings.Contains(got, "externalAccountBinding."+want) != (want != "") {
 			t.Errorf("%q has the problems %s, want one with %q", binding, got, want)
 		}
-		if format, _ := routerFormat(r); format != 13 {
-			t.Errorf("%q requires format %d, want 13", binding, format)
-		}
 	}
 }

@@ -16,15 +16,6 @@ import (
 	"github.com/skein-dev/skein/internal/network/route"
 )
 
-// Format is the stored format that introduced the kinds in this package.
-const Format = 12
-
-// FormatHeaders is the stored format that introduced the Router's settings for headers.
-const FormatHeaders = 13
-
-// FormatAccountBinding is the stored format that introduced external account binding.
-const FormatAccountBinding = 13
-
 // The router's identity. SystemNamespace also holds the Secrets with the keys of TLSCertificates.
 const (
 	SystemNamespace = "skein-system"

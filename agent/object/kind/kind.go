@@ -18,10 +18,6 @@ import (
 // Group is the apiVersion of the kinds that are specific to skein.
 const Group = "skein.dev/v1"
 
-// FormatReleased is the stored format of the first release. Every cluster member supports at least
-// this format.
-const FormatReleased = 4
-
 // Prefixes of index strings. See package object.
 const (
 	IndexNode   = "node="
@@ -55,7 +51,7 @@ type Kind struct {
 	FreeName   bool // names may be any path segment, as for Roles
 
 	// Since is the stored format that introduced the kind. Objects are written only once every node
-	// supports it.
+	// supports it. It is 0 for a kind that the previous release has.
 	Since uint32
 	// Restore is the kind's position in the order of a snapshot restore. Deletion uses the reverse
 	// order.
@@ -125,10 +121,6 @@ type Kind struct {
 	// nor uses them to select objects for pruning. It is optional.
 	Inherit func(obj Object)
 
-	// NewIn returns the stored format required by the newest feature that an object uses, and a
-	// description of that feature. It returns 0 if the object uses nothing newer than its kind. It
-	// is optional.
-	NewIn func(obj Object) (format uint32, cause string)
 	// Preview returns a line for a dry run that describes what the object would do later, such as a
 	// CronJob's next runs, or "". It is optional.
 	Preview func(obj Object, now time.Time) string
@@ -273,7 +265,6 @@ type Parts[T any] struct {
 	Progress      func(obj *T, pods []*corev1.Pod) Progress
 	Explain       func(e *Explanation, obj *T, from Facts)
 	RestoreStatus func(next, saved *T)
-	NewIn         func(*T) (format uint32, cause string)
 	Preview       func(obj *T, now time.Time) string
 
 	Selector     func(*T) *metav1.LabelSelector
@@ -339,9 +330,6 @@ func New[T any, P interface {
 	}
 	if p.Explain != nil {
 		k.Explain = func(e *Explanation, obj Object, from Facts) { p.Explain(e, cast(obj), from) }
-	}
-	if p.NewIn != nil {
-		k.NewIn = func(obj Object) (uint32, string) { return p.NewIn(cast(obj)) }
 	}
 	if p.Preview != nil {
 		k.Preview = func(obj Object, now time.Time) string { return p.Preview(cast(obj), now) }

@@ -53,7 +53,7 @@ const (
 // Kind describes Listings.
 func Kind() *kind.Kind {
 	return kind.New(kind.Kind{
-		Name: KindListing, APIVersion: kind.Group, Namespaced: true, Internal: true, Since: discovery.Format, NoLabelIndex: true,
+		Name: KindListing, APIVersion: kind.Group, Namespaced: true, Internal: true, NoLabelIndex: true,
 		Restore: kind.RestoreNever, Deletion: kind.DeleteRefused, Writer: kind.RoleNone, Awaits: kind.No, OnDrain: kind.DrainNothing,
 		Without: kind.WithoutParts,
 	}, kind.Parts[Listing]{})

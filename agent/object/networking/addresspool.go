@@ -99,12 +99,12 @@ type AddressUse struct {
 // AddressPoolKind describes AddressPools.
 func AddressPoolKind() *kind.Kind {
 	return kind.New(kind.Kind{
-		Name: "AddressPool", APIVersion: kind.Group, Short: "pool", Manifest: true, Since: FormatLoadBalancer,
+		Name: "AddressPool", APIVersion: kind.Group, Short: "pool", Manifest: true,
 		Restore: kind.RestoreEarly, Deletion: kind.DeleteAtOnce, Writer: kind.RoleAdmin, Awaits: kind.No, OnDrain: kind.DrainNothing,
 		Without: "Selectable Default Immutable PodTemplate Scale Index RestoreStatus",
 		Fields:  []schema.Rule{schema.Accept("spec.addresses", "spec.provider.type", "spec.provider.secret", "spec.translated"), schema.ClusterSets("status")},
 	}, kind.Parts[AddressPool]{
-		Columns: poolColumns, Validate: validatePool, Health: poolHealth, Explain: explainPool, NewIn: poolFormat,
+		Columns: poolColumns, Validate: validatePool, Health: poolHealth, Explain: explainPool,
 		Spec:   func(p *AddressPool) any { return &p.Spec },
 		Status: func(next, old *AddressPool) { next.Status = old.Status },
 	})

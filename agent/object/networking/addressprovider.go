@@ -15,9 +15,6 @@ import (
 	"github.com/skein-dev/skein/agent/object/schema"
 )
 
-// FormatAddressProviders is the stored format that introduced the providers of AddressPools.
-const FormatAddressProviders = 13
-
 // Types of AddressProvider.
 const (
 	ProviderHetzner = "hetzner"
@@ -164,16 +161,6 @@ func PauseRestored(next, old *AddressPool) {
 		routed = PoolAddresses(old)
 	}
 	next.Status.Paused = next.Spec.Provider != nil && slices.ContainsFunc(PoolAddresses(next), func(a netip.Addr) bool { return !slices.Contains(routed, a) })
-}
-
-func poolFormat(p *AddressPool) (format uint32, cause string) {
-	if p.Spec.Translated {
-		return FormatTranslated, "spec.translated"
-	}
-	if p.Spec.Provider != nil {
-		return FormatAddressProviders, "spec.provider"
-	}
-	return 0, ""
 }
 
 func validateProvider(p *schema.Problems, pool *AddressPool) {

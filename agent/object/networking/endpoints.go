@@ -26,7 +26,7 @@ type (
 // EndpointsKind describes Endpoints, which users define for Services without a selector.
 func EndpointsKind() *kind.Kind {
 	return kind.New(kind.Kind{
-		Name: "Endpoints", APIVersion: "v1", Plural: "endpoints", Short: "ep", Namespaced: true, Manifest: true, Since: FormatEndpoints,
+		Name: "Endpoints", APIVersion: "v1", Plural: "endpoints", Short: "ep", Namespaced: true, Manifest: true,
 		Restore: kind.RestoreLast, Deletion: kind.DeleteAtOnce, Writer: kind.RoleAdmin, Awaits: kind.No, OnDrain: kind.DrainNothing,
 		Without: "Selectable Immutable Spec Status PodTemplate Scale Health RestoreStatus",
 		Fields: slices.Concat(

@@ -41,7 +41,7 @@ func inheritedLabels(from metav1.Object) map[string]string {
 // selector, and users define them for other Services.
 func EndpointSliceKind() *kind.Kind {
 	return kind.New(kind.Kind{
-		Name: "EndpointSlice", APIVersion: "discovery.k8s.io/v1", Namespaced: true, Manifest: true, Since: kind.FormatReleased,
+		Name: "EndpointSlice", APIVersion: "discovery.k8s.io/v1", Namespaced: true, Manifest: true,
 		Restore: kind.RestoreLast, Deletion: kind.DeleteAtOnce, Writer: kind.RoleAdmin, Awaits: kind.No, OnDrain: kind.DrainNothing,
 		Without: "Selectable Immutable Spec Status PodTemplate Scale Health RestoreStatus", Fields: sliceRules,
 	}, kind.Parts[discoveryv1.EndpointSlice]{
@@ -54,12 +54,6 @@ func EndpointSliceKind() *kind.Kind {
 				return nil
 			}
 			return podAddressIndex(s.Annotations)
-		},
-		NewIn: func(s *discoveryv1.EndpointSlice) (format uint32, cause string) {
-			if !UserDefined(s) {
-				return 0, ""
-			}
-			return FormatEndpoints, "endpoints"
 		},
 	})
 }

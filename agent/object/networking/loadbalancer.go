@@ -13,28 +13,8 @@ import (
 
 	"github.com/skein-dev/skein/agent/object/core"
 	"github.com/skein-dev/skein/agent/object/kind"
-	"github.com/skein-dev/skein/agent/object/podspec"
 	"github.com/skein-dev/skein/agent/object/schema"
 )
-
-// FormatLoadBalancer is the stored format that introduced Services of type LoadBalancer.
-const FormatLoadBalancer = kind.FormatReleased + 4
-
-func serviceFormat(s *corev1.Service) (format uint32, cause string) {
-	if AllPorts(s) {
-		return podspec.FormatComposeNetworks, "the annotation " + AnnotationAllPorts
-	}
-	if AwaitsPorts(s) {
-		return FormatPortWait, "waiting for another Service's port"
-	}
-	if s.Spec.Type == corev1.ServiceTypeLoadBalancer {
-		return FormatLoadBalancer, "spec.type LoadBalancer"
-	}
-	if len(s.Spec.ExternalIPs) > 0 {
-		return FormatLoadBalancer, "spec.externalIPs"
-	}
-	return 0, ""
-}
 
 // HasNodePorts reports whether a Service's type allows node ports.
 func HasNodePorts(spec *corev1.ServiceSpec) bool {

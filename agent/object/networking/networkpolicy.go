@@ -22,7 +22,7 @@ import (
 func NetworkPolicyKind() *kind.Kind {
 	return kind.New(kind.Kind{
 		Name: "NetworkPolicy", APIVersion: "networking.k8s.io/v1", Plural: "networkpolicies", Short: "netpol", Namespaced: true, Manifest: true,
-		Since: kind.FormatReleased, Restore: kind.RestoreLast, Deletion: kind.DeleteAtOnce, Writer: kind.RoleEdit, Awaits: kind.No, OnDrain: kind.DrainNothing,
+		Restore: kind.RestoreLast, Deletion: kind.DeleteAtOnce, Writer: kind.RoleEdit, Awaits: kind.No, OnDrain: kind.DrainNothing,
 		Without: "Selectable Immutable Status PodTemplate Scale Index Health RestoreStatus Explain", Fields: networkPolicyRules,
 	}, kind.Parts[networkingv1.NetworkPolicy]{
 		Columns: networkPolicyColumns, Default: defaultNetworkPolicy, Validate: validateNetworkPolicy,
@@ -33,7 +33,7 @@ func NetworkPolicyKind() *kind.Kind {
 // ResolvedNetworkPolicyKind describes ResolvedNetworkPolicies.
 func ResolvedNetworkPolicyKind() *kind.Kind {
 	return kind.New(kind.Kind{
-		Name: "Selection", APIVersion: kind.Group, Namespaced: true, Internal: true, Since: kind.FormatReleased,
+		Name: "Selection", APIVersion: kind.Group, Namespaced: true, Internal: true,
 		Restore: kind.RestoreNever, Deletion: kind.DeleteRefused, Writer: kind.RoleNone, Awaits: kind.No, OnDrain: kind.DrainNothing, Without: kind.WithoutParts,
 	}, kind.Parts[ResolvedNetworkPolicy]{})
 }

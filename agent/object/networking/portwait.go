@@ -8,16 +8,10 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/api/meta"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-
-	"github.com/skein-dev/skein/agent/object/kind"
 )
 
 // If several LoadBalancer Services request the same port on the nodes, one gets it and the others
 // wait, as in clusters whose load balancer has a single address.
-
-// FormatPortWait is the first stored format whose nodes do not serve the ports of a waiting
-// Service.
-const FormatPortWait = kind.FormatReleased + 6
 
 // ServiceAwaitsPorts is the condition of a waiting Service, which holds none of its ports on the
 // nodes.

@@ -16,10 +16,6 @@ import (
 	"github.com/skein-dev/skein/agent/object/schema"
 )
 
-// FormatRanges is the stored format of the first release that supports other Ranges than the
-// default ones.
-const FormatRanges = kind.FormatReleased + 9
-
 // PodCIDRBits is the prefix length of a node's Pod address block, which holds 254 addresses.
 const PodCIDRBits = 24
 

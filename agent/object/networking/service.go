@@ -21,12 +21,12 @@ import (
 // ServiceKind describes Services.
 func ServiceKind() *kind.Kind {
 	return kind.New(kind.Kind{
-		Name: "Service", APIVersion: "v1", Short: "svc", Namespaced: true, Manifest: true, Since: kind.FormatReleased,
+		Name: "Service", APIVersion: "v1", Short: "svc", Namespaced: true, Manifest: true,
 		Restore: kind.RestoreLast, Deletion: kind.DeleteAtOnce, Writer: kind.RoleEdit, Awaits: kind.No, OnDrain: kind.DrainNothing, Without: "Selectable PodTemplate Scale Index RestoreStatus",
 		Fields: serviceRules,
 	}, kind.Parts[corev1.Service]{
 		Columns: serviceColumns, Default: defaultService, Validate: validateService, Immutable: immutableService, Health: serviceHealth, Explain: explainService,
-		Spec: func(s *corev1.Service) any { return &s.Spec }, NewIn: serviceFormat,
+		Spec:   func(s *corev1.Service) any { return &s.Spec },
 		Status: func(next, old *corev1.Service) { next.Status = old.Status },
 	})
 }

@@ -11,13 +11,10 @@ import (
 	"github.com/skein-dev/skein/agent/object/kind"
 )
 
-// FormatServiceEndpoints is the stored format that introduced ServiceEndpoints.
-const FormatServiceEndpoints = 12
-
 // ServiceEndpointsKind describes ServiceEndpoints.
 func ServiceEndpointsKind() *kind.Kind {
 	return kind.New(kind.Kind{
-		Name: "ServiceEndpoints", APIVersion: kind.Group, Plural: "serviceendpoints", Namespaced: true, Internal: true, Since: FormatServiceEndpoints,
+		Name: "ServiceEndpoints", APIVersion: kind.Group, Plural: "serviceendpoints", Namespaced: true, Internal: true,
 		Restore: kind.RestoreNever, Deletion: kind.DeleteRefused, Writer: kind.RoleNone, Awaits: kind.No, OnDrain: kind.DrainNothing, Without: kind.WithoutParts,
 	}, kind.Parts[ServiceEndpoints]{})
 }

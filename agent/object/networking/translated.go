@@ -8,9 +8,6 @@ import (
 	"k8s.io/apimachinery/pkg/api/meta"
 )
 
-// FormatTranslated is the stored format that introduced AddressPoolSpec.Translated.
-const FormatTranslated = 14
-
 // ServiceTranslated is a condition of the Services that have an address of a translated pool. The
 // traffic for that address arrives at a node's own address, so the Service needs its ports on the
 // nodes. The condition is true once the Service has them, and false while another owner has one.

@@ -17,9 +17,6 @@ import (
 // the Service's traffic to these endpoints, even if a policy forbids the client to reach their
 // addresses directly. Validation therefore rejects addresses that only the cluster allocates.
 
-// FormatEndpoints is the stored format that introduced user-defined endpoints.
-const FormatEndpoints = kind.FormatReleased + 5
-
 // AnnotationPodAddresses is set by the cluster on user-defined endpoints. It lists the endpoint
 // addresses that belong to Pods in the same namespace. Other addresses in the Pod range receive no
 // traffic.

@@ -28,31 +28,28 @@ type Writer struct {
 	Name  string // such as "anna (skein scale)"
 	Whole bool   // the change applies a whole manifest
 	Time  time.Time
-	// Mixed means that some nodes may predate stored format 12. They reject
-	// object.AnnotationAppliedBy, so the entry of the manifest is named after the writer instead.
-	Mixed bool
 }
 
 func (w Writer) name() string {
 	return strings.ToValidUTF8(w.Name[:min(len(w.Name), maxName)], "")
 }
 
-// isCommand reports whether a manager's name is that of one of skein's commands.
-func isCommand(name string) bool {
+// IsCommand reports whether a manager's name is that of one of skein's commands.
+func IsCommand(name string) bool {
 	return name == mergedName || strings.Contains(name, " (skein") && strings.HasSuffix(name, ")")
 }
 
-// isManifest reports whether an entry belongs to "skein apply". Before stored format 12, such
-// entries were named after their writers. A client that did not send its command has a name like
-// any Kubernetes client, so its entries are recognized only when the same client writes again.
+// isManifest reports whether an entry belongs to "skein apply". Before stored format 12, such entries
+// were named after their writers. No migration can recognize that of a client that did not send its
+// command, because any Kubernetes client may have the same name. It counts when that client writes again.
 func (w Writer) isManifest(e *metav1.ManagedFieldsEntry) bool {
-	return e.Operation == apply && (e.Manager == object.ManagerApply || w.Mixed || isCommand(e.Manager) || w.Name != "" && e.Manager == w.name())
+	return e.Operation == apply && (e.Manager == object.ManagerApply || w.Name != "" && e.Manager == w.name())
 }
 
 // HasKubernetesManager reports whether a client of the Kubernetes API manages a field of obj.
 func HasKubernetesManager(obj metav1.Object) bool {
 	return slices.ContainsFunc(obj.GetManagedFields(), func(e metav1.ManagedFieldsEntry) bool {
-		return e.Manager != object.ManagerApply && !isCommand(e.Manager)
+		return e.Manager != object.ManagerApply && !IsCommand(e.Manager)
 	})
 }
 
@@ -89,8 +86,8 @@ type managers struct {
 	others   []*manager // the latest writer is last
 }
 
-// decode returns the managers of obj. It converts the entries of earlier releases, which had one
-// entry for each change and tracked the fields inside atomic values. v provides the schema.
+// decode returns the managers of obj. As in Kubernetes, their fields are reconciled with the
+// schema of v, in which a value may have become atomic.
 func decode(obj object.Object, v *typed.TypedValue, w Writer) (*managers, error) {
 	m := &managers{}
 	for _, e := range obj.GetManagedFields() {

@@ -115,7 +115,7 @@ func Record(next, old, requested object.Object, w Writer) error {
 			m.add(entry)
 		}
 	}
-	if e := m.manifest; e != nil && !w.Mixed && e.Manager != object.ManagerApply {
+	if e := m.manifest; e != nil && e.Manager != object.ManagerApply {
 		annotations := map[string]string{}
 		maps.Copy(annotations, next.GetAnnotations())
 		annotations[object.AnnotationAppliedBy] = e.Manager

@@ -170,7 +170,7 @@ func (w Writer) takeDeclared(obj *unstructured.Unstructured) error {
 	declared := parseFields(own)
 	var kept []metav1.ManagedFieldsEntry
 	for _, e := range entries {
-		if e.Operation == update && (isCommand(e.Manager) || e.Manager == w.name()) && e.APIVersion == own.APIVersion {
+		if e.Operation == update && (IsCommand(e.Manager) || e.Manager == w.name()) && e.APIVersion == own.APIVersion {
 			rest := parseFields(&e).Difference(declared)
 			if rest.Empty() {
 				continue

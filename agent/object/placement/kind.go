@@ -18,9 +18,6 @@ import (
 	"github.com/skein-dev/skein/internal/project/inplace"
 )
 
-// Format is the stored format that introduced ProjectPlacements.
-const Format = 16
-
 // Limits on the paths of a placement, which every node stores.
 const (
 	maxPaths      = 512
@@ -39,7 +36,7 @@ type ProjectPlacement struct {
 // Kind describes ProjectPlacements.
 func Kind() *kind.Kind {
 	return kind.New(kind.Kind{
-		Name: inplace.Kind, APIVersion: kind.Group, Namespaced: true, Manifest: true, Since: Format,
+		Name: inplace.Kind, APIVersion: kind.Group, Namespaced: true, Manifest: true,
 		Restore: kind.RestoreEarly, Deletion: kind.DeleteAtOnce, Writer: kind.RoleAdmin, Awaits: kind.No, OnDrain: kind.DrainNothing,
 		Without: "Selectable Default PodTemplate Scale Index Explain",
 		Fields: []schema.Rule{

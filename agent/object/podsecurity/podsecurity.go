@@ -13,9 +13,6 @@ import (
 	"k8s.io/pod-security-admission/policy"
 )
 
-// FormatEnforced is the stored format from which the enforce label takes effect.
-const FormatEnforced = 13
-
 // LabelEnforce selects the standard that a namespace's Pods must meet.
 const LabelEnforce = api.EnforceLevelLabel
 

@@ -1,36 +1,15 @@
 package podspec
 
 import (
-	"slices"
 	"strings"
 
 	corev1 "k8s.io/api/core/v1"
 
-	"github.com/skein-dev/skein/agent/object/kind"
 	"github.com/skein-dev/skein/agent/object/schema"
 )
 
-// FormatAppArmor is the stored format that introduced the AppArmor profile types RuntimeDefault and
-// Localhost.
-const FormatAppArmor = kind.FormatReleased + 10
-
 // maxAppArmorName is Kubernetes' limit for the name of a profile, in bytes.
 const maxAppArmorName = 4095
-
-// RequestsAppArmor reports whether a Pod or one of its containers requests an AppArmor profile.
-func RequestsAppArmor(s *corev1.PodSpec) bool {
-	confines := func(p *corev1.AppArmorProfile) bool {
-		return p != nil && (p.Type == corev1.AppArmorProfileTypeRuntimeDefault || p.Type == corev1.AppArmorProfileTypeLocalhost)
-	}
-	if s.SecurityContext != nil && confines(s.SecurityContext.AppArmorProfile) {
-		return true
-	}
-
-	containers := slices.Concat(s.InitContainers, s.Containers, EphemeralContainers(s))
-	return slices.ContainsFunc(containers, func(c corev1.Container) bool {
-		return c.SecurityContext != nil && confines(c.SecurityContext.AppArmorProfile)
-	})
-}
 
 func (p *specValidator) appArmor(s *corev1.AppArmorProfile, path string) {
 	if s == nil {

@@ -5,13 +5,8 @@ import (
 	"strings"
 	"sync"
 
-	"github.com/skein-dev/skein/agent/object/kind"
 	"github.com/skein-dev/skein/agent/object/schema"
 )
-
-// FormatComposeNetworks is the first stored format whose nodes honor the annotations below and
-// support Services that forward all ports.
-const FormatComposeNetworks = kind.FormatReleased + 8
 
 // Annotations that give a Pod or template the DNS and host names that its Docker container would
 // have.
@@ -51,16 +46,6 @@ func Links(annotations map[string]string) map[string]string {
 		links[alias] = target
 	}
 	return links
-}
-
-// ComposeNetworkAnnotation returns one of the annotations above that is set, or "".
-func ComposeNetworkAnnotation(annotations map[string]string) string {
-	for _, key := range []string{AnnotationNetworks, AnnotationLinks, AnnotationHostname, AnnotationDomainname} {
-		if annotations[key] != "" {
-			return key
-		}
-	}
-	return ""
 }
 
 // ValidateComposeNetwork validates the annotations above. path is the field path of the

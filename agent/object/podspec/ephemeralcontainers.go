@@ -7,12 +7,8 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
-	"github.com/skein-dev/skein/agent/object/kind"
 	"github.com/skein-dev/skein/agent/object/schema"
 )
-
-// FormatEphemeralContainers is the stored format that introduced ephemeral containers.
-const FormatEphemeralContainers = kind.FormatReleased + 9
 
 // maxEphemeralContainers limits the growth of a Pod, because ephemeral containers cannot be removed.
 const maxEphemeralContainers = 64

@@ -9,9 +9,6 @@ import (
 	"k8s.io/apimachinery/pkg/util/validation"
 )
 
-// FormatExtended is the stored format that introduced extended resources in Nodes and quotas.
-const FormatExtended = 13
-
 // IsExtended reports whether name is an extended resource, such as example.com/license. A node has
 // as many units of it as a client has written to the Node's status.
 func IsExtended(name corev1.ResourceName) bool {

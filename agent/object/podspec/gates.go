@@ -9,9 +9,6 @@ import (
 	"github.com/skein-dev/skein/agent/object/schema"
 )
 
-// FormatGates is the stored format that introduced readiness gates and scheduling gates.
-const FormatGates = 12
-
 // GatedText explains that scheduling gates hold a Pod back. It returns "" if there are none.
 func GatedText(s *corev1.PodSpec) string {
 	if len(s.SchedulingGates) == 0 {

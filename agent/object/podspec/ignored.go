@@ -5,12 +5,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-
-	"github.com/skein-dev/skein/agent/object/kind"
 )
-
-// FormatIgnored is the stored format that introduced fields that are stored but have no effect.
-const FormatIgnored = kind.FormatReleased + 9
 
 // Ignored holds the fields of a Pod template that have no effect on its Pods, and that releases
 // before FormatIgnored dropped. An unchanged file therefore adds them to a template that such a

@@ -9,13 +9,8 @@ import (
 	"k8s.io/apimachinery/pkg/util/intstr"
 	"k8s.io/apimachinery/pkg/util/validation"
 
-	"github.com/skein-dev/skein/agent/object/kind"
 	"github.com/skein-dev/skein/agent/object/schema"
 )
-
-// FormatProbeHost is the first stored format whose builds honor the host field of probes and hooks.
-// Older builds would connect to the Pod instead.
-const FormatProbeHost = kind.FormatReleased + 7
 
 // Probed reports whether every container of a Pod has a readiness or startup probe.
 func Probed(spec *corev1.PodSpec) bool {

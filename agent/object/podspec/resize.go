@@ -6,12 +6,8 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
-	"github.com/skein-dev/skein/agent/object/kind"
 	"github.com/skein-dev/skein/agent/object/schema"
 )
-
-// FormatResize is the stored format from which nodes change the resources of running containers.
-const FormatResize = kind.FormatReleased + 9
 
 // resizable lists the resources that can be changed on an existing Pod.
 var resizable = []corev1.ResourceName{corev1.ResourceCPU, corev1.ResourceMemory}

@@ -11,9 +11,6 @@ import (
 	"github.com/skein-dev/skein/agent/object/schema"
 )
 
-// FormatRuntimeClass is the stored format that introduced RuntimeClasses and the overhead of Pods.
-const FormatRuntimeClass = 13
-
 func (p *specValidator) runtimeClass(s *corev1.PodSpec, path string) {
 	if name := s.RuntimeClassName; name != nil {
 		p.Each(path+".runtimeClassName", *name, validation.IsDNS1123Subdomain(*name))

@@ -6,16 +6,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-
-	"github.com/skein-dev/skein/agent/object/kind"
 )
-
-// FormatToken is the first stored format whose nodes provide ServiceAccount tokens to Pods.
-const FormatToken = kind.FormatReleased + 7
-
-// FormatDefaultToken is the first stored format whose nodes serve the Kubernetes API to Pods and
-// honor AnnotationTokenMounted.
-const FormatDefaultToken = 12
 
 // AnnotationTokenMounted records that a Pod gets its ServiceAccount's token although it does not
 // set automountServiceAccountToken. The cluster sets it when it creates the Pod.

@@ -9,17 +9,12 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/util/validation"
 
-	"github.com/skein-dev/skein/agent/object/kind"
 	"github.com/skein-dev/skein/agent/object/schema"
 )
 
 // Some published manifests request huge pages or cloud disks. No node provides these features, so
 // such a Pod stays pending, as it would in a Kubernetes cluster that lacks them. The same is true of
 // devices (nvidia.com/gpu), unless a Node has them as an extended resource.
-
-// FormatUnavailable is the first stored format whose builds keep a Pod pending if it requests an
-// unavailable feature. Older builds would run the Pod without the feature.
-const FormatUnavailable = kind.FormatReleased + 6
 
 // nodeResources are the resources that nodes provide.
 var nodeResources = []corev1.ResourceName{corev1.ResourceCPU, corev1.ResourceMemory, corev1.ResourceEphemeralStorage}

@@ -10,7 +10,6 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
-	"github.com/skein-dev/skein/agent/object/kind"
 	"github.com/skein-dev/skein/agent/object/schema"
 )
 
@@ -18,11 +17,6 @@ import (
 // The value uses the image's user and group names, such as "redis" or "www-data:www-data".
 // Kubernetes only supports numeric IDs.
 const AnnotationUser = "skein.dev/user."
-
-// FormatUser is the first stored format that supports AnnotationUser and AnnotationFileOwners.
-// Older builds would run the container as the image's user, possibly root, and leave its files
-// owned by root.
-const FormatUser = kind.FormatReleased + 5
 
 var userPattern = sync.OnceValue(func() *regexp.Regexp {
 	return regexp.MustCompile(`^[A-Za-z0-9_][A-Za-z0-9_.-]{0,63}(:[A-Za-z0-9_][A-Za-z0-9_.-]{0,63})?$`)

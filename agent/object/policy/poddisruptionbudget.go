@@ -14,7 +14,7 @@ import (
 // PodDisruptionBudgetKind describes PodDisruptionBudgets.
 func PodDisruptionBudgetKind() *kind.Kind {
 	return kind.New(kind.Kind{
-		Name: "PodDisruptionBudget", APIVersion: "policy/v1", Short: "pdb", Namespaced: true, Manifest: true, Since: kind.FormatReleased,
+		Name: "PodDisruptionBudget", APIVersion: "policy/v1", Short: "pdb", Namespaced: true, Manifest: true,
 		Restore: kind.RestoreLast, Deletion: kind.DeleteAtOnce, Writer: kind.RoleEdit, Awaits: kind.No, OnDrain: kind.DrainNothing, Without: "Selectable Default Immutable PodTemplate Scale Index Health RestoreStatus Explain",
 		Fields: podDisruptionBudgetRules,
 	}, kind.Parts[policyv1.PodDisruptionBudget]{

@@ -17,7 +17,7 @@ import (
 // LimitRangeKind describes LimitRanges.
 func LimitRangeKind() *kind.Kind {
 	return kind.New(kind.Kind{
-		Name: "LimitRange", APIVersion: "v1", Short: "limits", Namespaced: true, Manifest: true, Since: kind.FormatReleased + 4,
+		Name: "LimitRange", APIVersion: "v1", Short: "limits", Namespaced: true, Manifest: true,
 		Restore: kind.RestoreEarly, Deletion: kind.DeleteAtOnce, Writer: kind.RoleAdmin, Awaits: kind.No, OnDrain: kind.DrainNothing,
 		Without: "Selectable Immutable Status PodTemplate Scale Index Health RestoreStatus Explain",
 		Fields: []schema.Rule{schema.Accept(

@@ -18,13 +18,10 @@ import (
 	"github.com/skein-dev/skein/agent/scheduling/usage"
 )
 
-// format is the stored format that introduced ResourceQuotas.
-const format = kind.FormatReleased + 3
-
 // ResourceQuotaKind describes ResourceQuotas.
 func ResourceQuotaKind() *kind.Kind {
 	return kind.New(kind.Kind{
-		Name: "ResourceQuota", APIVersion: "v1", Short: "quota", Namespaced: true, Manifest: true, Since: format,
+		Name: "ResourceQuota", APIVersion: "v1", Short: "quota", Namespaced: true, Manifest: true,
 		Restore: kind.RestoreLast, Deletion: kind.DeleteAtOnce, Writer: kind.RoleAdmin, Awaits: kind.No, OnDrain: kind.DrainNothing,
 		Without: "Selectable Immutable PodTemplate Scale Health RestoreStatus Explain",
 		Fields: []schema.Rule{
@@ -32,7 +29,7 @@ func ResourceQuotaKind() *kind.Kind {
 			schema.ClusterSets("status"),
 		},
 	}, kind.Parts[corev1.ResourceQuota]{
-		Columns: quotaColumns, Default: defaultQuota, Validate: validateQuota, Index: indexCounts, NewIn: quotaFormat,
+		Columns: quotaColumns, Default: defaultQuota, Validate: validateQuota, Index: indexCounts,
 		Spec:   func(q *corev1.ResourceQuota) any { return &q.Spec },
 		Status: func(next, old *corev1.ResourceQuota) { next.Status = old.Status },
 	})
@@ -125,15 +122,6 @@ func isUnavailable(name corev1.ResourceName) bool {
 	return strings.HasPrefix(res, corev1.ResourceHugePagesPrefix) || requested && strings.Contains(res, "/")
 }
 
-func quotaFormat(q *corev1.ResourceQuota) (format uint32, cause string) {
-	for name := range q.Spec.Hard {
-		if isExtended(name) {
-			return podspec.FormatExtended, "a limit on an extended resource"
-		}
-	}
-	return 0, ""
-}
-
 const (
 	countControllers = "count/replicationcontrollers"
 	noHugePages      = "no node has huge pages"
@@ -158,10 +146,6 @@ func DropHugePageLimits(q *corev1.ResourceQuota) (warnings []schema.Problem) {
 	}
 	return warnings
 }
-
-// DropExtendedLimits removes the limits on extended resources from a quota and returns their keys.
-// Releases before [podspec.FormatExtended] accept a manifest that has them in the same way.
-func DropExtendedLimits(q *corev1.ResourceQuota) []corev1.ResourceName { return drop(q, isExtended) }
 
 // drop removes the matching limits and returns their keys. If the quota has no other limits, nothing
 // is removed, so that the quota is rejected because of them.

@@ -6,9 +6,6 @@ import (
 	"github.com/skein-dev/skein/agent/object/kind"
 )
 
-// FormatEnforced is the stored format from which bindings grant access.
-const FormatEnforced = 12
-
 // AnnotationActive marks a binding that grants access. The cluster sets it on each new binding.
 // Earlier releases stored bindings that had no effect, so their authors may not have reviewed them.
 // Those bindings lack the annotation until an administrator activates them.

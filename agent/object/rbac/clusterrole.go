@@ -13,7 +13,7 @@ import (
 // ClusterRoleKind describes ClusterRoles.
 func ClusterRoleKind() *kind.Kind {
 	return kind.New(kind.Kind{
-		Name: "ClusterRole", APIVersion: version, Manifest: true, FreeName: true, Since: format,
+		Name: "ClusterRole", APIVersion: version, Manifest: true, FreeName: true,
 		Restore: kind.RestoreEarly, Deletion: kind.DeleteAtOnce, Writer: kind.RoleAdmin, Awaits: kind.No, OnDrain: kind.DrainNothing,
 		Without: "Selectable Default Immutable Spec Status PodTemplate Scale Index Health RestoreStatus Explain",
 		Fields:  slices.Concat(ruleRules, schema.LabelSelectorRules("aggregationRule.clusterRoleSelectors")),

@@ -10,7 +10,7 @@ import (
 // ClusterRoleBindingKind describes ClusterRoleBindings.
 func ClusterRoleBindingKind() *kind.Kind {
 	return kind.New(kind.Kind{
-		Name: "ClusterRoleBinding", APIVersion: version, Manifest: true, FreeName: true, Since: format,
+		Name: "ClusterRoleBinding", APIVersion: version, Manifest: true, FreeName: true,
 		Restore: kind.RestoreLast, Deletion: kind.DeleteAtOnce, Writer: kind.RoleAdmin, Awaits: kind.No, OnDrain: kind.DrainNothing,
 		Without: "Selectable Spec Status PodTemplate Scale Index Health RestoreStatus Explain",
 		Fields:  bindingRules,

@@ -17,13 +17,10 @@ const (
 	version = group + "/v1"
 )
 
-// format is the stored format that introduced these kinds.
-const format = kind.FormatReleased + 4
-
 // RoleKind describes Roles.
 func RoleKind() *kind.Kind {
 	return kind.New(kind.Kind{
-		Name: "Role", APIVersion: version, Namespaced: true, Manifest: true, FreeName: true, Since: format,
+		Name: "Role", APIVersion: version, Namespaced: true, Manifest: true, FreeName: true,
 		Restore: kind.RestoreEarly, Deletion: kind.DeleteAtOnce, Writer: kind.RoleAdmin, Awaits: kind.No, OnDrain: kind.DrainNothing,
 		Without: "Selectable Default Immutable Spec Status PodTemplate Scale Index Health RestoreStatus Explain",
 		Fields:  ruleRules,

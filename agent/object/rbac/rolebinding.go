@@ -13,7 +13,7 @@ import (
 // RoleBindingKind describes RoleBindings.
 func RoleBindingKind() *kind.Kind {
 	return kind.New(kind.Kind{
-		Name: "RoleBinding", APIVersion: version, Namespaced: true, Manifest: true, FreeName: true, Since: format,
+		Name: "RoleBinding", APIVersion: version, Namespaced: true, Manifest: true, FreeName: true,
 		Restore: kind.RestoreLast, Deletion: kind.DeleteAtOnce, Writer: kind.RoleAdmin, Awaits: kind.No, OnDrain: kind.DrainNothing,
 		Without: "Selectable Spec Status PodTemplate Scale Index Health RestoreStatus Explain",
 		Fields:  bindingRules,

@@ -23,7 +23,7 @@ const Handler = "runc"
 // Kind describes RuntimeClasses.
 func Kind() *kind.Kind {
 	return kind.New(kind.Kind{
-		Name: "RuntimeClass", APIVersion: "node.k8s.io/v1", Plural: "runtimeclasses", Manifest: true, Since: podspec.FormatRuntimeClass,
+		Name: "RuntimeClass", APIVersion: "node.k8s.io/v1", Plural: "runtimeclasses", Manifest: true,
 		Restore: kind.RestoreEarly, Deletion: kind.DeleteAtOnce, Writer: kind.RoleAdmin, Awaits: kind.No, OnDrain: kind.DrainNothing,
 		Without: "Selectable Default Spec Status PodTemplate Scale Index Health RestoreStatus Explain",
 		Fields: append(schema.Within("scheduling.tolerations", []schema.Rule{schema.Accept("key", "operator", "value", "effect", "tolerationSeconds")}),

@@ -12,13 +12,10 @@ import (
 	"github.com/skein-dev/skein/agent/object/schema"
 )
 
-// Format is the stored format that introduced PriorityClasses.
-const Format = kind.FormatReleased + 3
-
 // PriorityClassKind describes PriorityClasses.
 func PriorityClassKind() *kind.Kind {
 	return kind.New(kind.Kind{
-		Name: "PriorityClass", APIVersion: "scheduling.k8s.io/v1", Plural: "priorityclasses", Short: "pc", Manifest: true, Since: Format,
+		Name: "PriorityClass", APIVersion: "scheduling.k8s.io/v1", Plural: "priorityclasses", Short: "pc", Manifest: true,
 		Restore: kind.RestoreEarly, Deletion: kind.DeleteAtOnce, Writer: kind.RoleAdmin, Awaits: kind.No, OnDrain: kind.DrainNothing,
 		Without: "Selectable Spec Status PodTemplate Scale Index Health RestoreStatus Explain",
 		Fields:  []schema.Rule{schema.Accept("value", "globalDefault", "description", "preemptionPolicy")},

@@ -56,7 +56,7 @@ func TestSupportSurvivesNodeStatus(t *testing.T) {
 	for _, want := range []NodeSupport{
 		{Disk: disk},
 		{Disk: disk, NoMirrors: true},
-		{Disk: disk, OldProcess: true, Quotas: true},
+		{Disk: disk, Quotas: true},
 		{Disk: 500 << 30}, // a dedicated disk for volumes
 	} {
 		status := &corev1.NodeStatus{Capacity: corev1.ResourceList{corev1.ResourceEphemeralStorage: resource.MustParse("8Gi")}}
@@ -75,19 +75,16 @@ func TestAutomaticObstacle(t *testing.T) {
 	able := NodeSupport{}
 	unable := NodeSupport{NoMirrors: true}
 	for name, tt := range map[string]struct {
-		format uint32
-		nodes  map[string]NodeSupport
-		want   string
+		nodes map[string]NodeSupport
+		want  string
 	}{
-		"one node":         {FormatThin, map[string]NodeSupport{"n1": able}, ""},
-		"two of three":     {FormatThin, map[string]NodeSupport{"n1": able, "n2": able, "n3": unable}, ""},
-		"one of three":     {FormatThin, map[string]NodeSupport{"n1": able, "n2": unable, "n3": unable}, "only one node"},
-		"none":             {FormatThin, map[string]NodeSupport{"n1": unable}, "no node supports"},
-		"old format":       {FormatThin - 1, map[string]NodeSupport{"n1": able}, "older version"},
-		"one old process":  {FormatThin, map[string]NodeSupport{"n1": able, "n2": {OldProcess: true}}, "node n2 still runs"},
-		"before any joins": {FormatThin, nil, ""},
+		"one node":         {map[string]NodeSupport{"n1": able}, ""},
+		"two of three":     {map[string]NodeSupport{"n1": able, "n2": able, "n3": unable}, ""},
+		"one of three":     {map[string]NodeSupport{"n1": able, "n2": unable, "n3": unable}, "only one node"},
+		"none":             {map[string]NodeSupport{"n1": unable}, "no node supports"},
+		"before any joins": {nil, ""},
 	} {
-		got := Support{Format: tt.format, Nodes: tt.nodes}.AutomaticObstacle()
+		got := Support{Nodes: tt.nodes}.AutomaticObstacle()
 		if !strings.Contains(got, tt.want) || (got == "") != (tt.want == "") {
 			t.Errorf("%s: got %q, want %q", name, got, tt.want)
 		}

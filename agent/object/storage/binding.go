@@ -22,8 +22,6 @@ import (
 type Inventory struct {
 	Classes map[string]*storagev1.StorageClass
 	Volumes map[string]*corev1.PersistentVolume
-	// NoMirrors is set while the stored format is below FormatMirrored.
-	NoMirrors bool
 }
 
 // An Offer describes the volumes that an unbound claim can be bound to, or why there are none.
@@ -118,10 +116,6 @@ func (s *Inventory) Offer(c *corev1.PersistentVolumeClaim) Offer {
 	case out.Found != nil && out.Found.Provisioner == NoProvisioner, out.Found == nil && out.Class != "" && hasManual:
 		out.WaitReason = "needs a persistentvolume with storageClassName " + out.Class
 		out.Remedy = "create such a volume, or delete the claim and apply it without storageClassName to get a new volume"
-	case s.NoMirrors && s.Mirrors(c) && !s.Automatic(c):
-		out.WaitReason = "needs a mirrored volume, which some nodes do not support yet"
-		out.Remedy = `upgrade all nodes; "skein get nodes -o wide" shows their versions`
-		return out
 	default:
 		return out
 	}
@@ -248,7 +242,7 @@ func (s *Inventory) Match(claims []*corev1.PersistentVolumeClaim) []Match {
 			a.CreationTimestamp.Compare(b.CreationTimestamp.Time), strings.Compare(a.Namespace, b.Namespace), strings.Compare(a.Name, b.Name),
 		)
 	})
-	remaining := Inventory{Classes: s.Classes, Volumes: maps.Clone(s.Volumes), NoMirrors: s.NoMirrors}
+	remaining := Inventory{Classes: s.Classes, Volumes: maps.Clone(s.Volumes)}
 	var out []Match
 	for _, c := range order {
 		if offer := remaining.Offer(c); len(offer.Volumes) > 0 {

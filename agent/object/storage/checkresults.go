@@ -7,10 +7,6 @@ import (
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
-// FormatBackupLocation is the first stored format that records where a cluster backup is, and which
-// file has its passphrase.
-const FormatBackupLocation = 16
-
 // CheckResults describes what the stored checksums of one copy have revealed.
 type CheckResults struct {
 	LastScrub time.Time // when the last scrub finished; zero if none has

@@ -8,16 +8,12 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/skein-dev/skein/agent/object/core"
-	"github.com/skein-dev/skein/agent/object/kind"
 )
 
 // AnnotationImageFiles is set by the user on a Pod or template. It lists the claims whose volumes
 // are initially populated with the files that the image has at the mount path, as Docker does for
 // its volumes. Entries are claim names or Pod volume names, separated by commas.
 const AnnotationImageFiles = "skein.dev/image-files"
-
-// FormatImageFiles is the first stored format that supports AnnotationImageFiles.
-const FormatImageFiles = kind.FormatReleased + 4
 
 // ImageFiles returns the names listed in AnnotationImageFiles.
 func ImageFiles(annotations map[string]string) []string {

@@ -34,8 +34,8 @@ const EvictDeletedPercent = 90
 // which the volume's data may be removed.
 const AnnotationKeptUntil = "skein.dev/kept-until"
 
-// VolumeAnnotations are the volume annotations on Pods and Nodes that only the cluster writes.
-var VolumeAnnotations = []string{core.AnnotationVolumes, AnnotationDeletedVolumes, AnnotationNodeVolumes}
+// VolumeAnnotations are the volume annotations on Pods that only the cluster writes.
+var VolumeAnnotations = []string{core.AnnotationVolumes}
 
 // KeptUntil returns until when a volume's data is retained. released is false if its claim has not
 // been deleted.

@@ -9,13 +9,6 @@ import (
 )
 
 const (
-	// FormatMirrored is the first stored format with mirrored volumes.
-	FormatMirrored = 13
-	// FormatUnreserved is the first stored format with MirrorState.Unreserved. An older build would
-	// never reserve the space again.
-	FormatUnreserved = 14
-	// FormatAdopted is the first stored format with MirrorState.Inherited.
-	FormatAdopted = 16
 	// ClassMirrored is the built-in class of mirrored volumes. A StorageClass with this name takes
 	// precedence.
 	ClassMirrored = "mirrored"

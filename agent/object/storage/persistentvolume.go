@@ -16,14 +16,14 @@ import (
 // created.
 func PersistentVolumeKind() *kind.Kind {
 	return kind.New(kind.Kind{
-		Name: "PersistentVolume", APIVersion: "v1", Short: "pv", Manifest: true, Since: kind.FormatReleased + 1,
+		Name: "PersistentVolume", APIVersion: "v1", Short: "pv", Manifest: true,
 		Restore: kind.RestoreEarly, Deletion: kind.DeleteRefused, Writer: kind.RoleAdmin, Awaits: kind.No, OnDrain: kind.DrainNothing,
 		Without: "Selectable PodTemplate Scale Index Health RestoreStatus Explain",
 		Fields:  volumeRules,
 	}, kind.Parts[corev1.PersistentVolume]{
 		Columns: volumeColumns, Default: defaultVolume, Validate: validateVolume, Immutable: immutableVolume,
 		Spec:   func(v *corev1.PersistentVolume) any { return &v.Spec },
-		Status: keepVolume, NewIn: volumeFormat,
+		Status: keepVolume,
 	})
 }
 

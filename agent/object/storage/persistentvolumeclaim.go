@@ -11,7 +11,7 @@ import (
 // PersistentVolumeClaimKind describes PersistentVolumeClaims.
 func PersistentVolumeClaimKind() *kind.Kind {
 	return kind.New(kind.Kind{
-		Name: "PersistentVolumeClaim", APIVersion: "v1", Short: "pvc", Namespaced: true, Manifest: true, Since: kind.FormatReleased + 1,
+		Name: "PersistentVolumeClaim", APIVersion: "v1", Short: "pvc", Namespaced: true, Manifest: true,
 		Restore: kind.RestoreEarly, Deletion: kind.DeleteAtOnce, Writer: kind.RoleEdit, Awaits: kind.No, OnDrain: kind.DrainNothing,
 		Without: "Selectable PodTemplate Scale Index RestoreStatus",
 		Fields:  claimRules,

@@ -2,9 +2,6 @@ package storage
 
 import (
 	corev1 "k8s.io/api/core/v1"
-
-	"github.com/skein-dev/skein/agent/object/kind"
-	"github.com/skein-dev/skein/agent/object/podspec"
 )
 
 // remoteSources are the PersistentVolume sources that need a driver to attach. No node has such a
@@ -14,10 +11,6 @@ var remoteSources = []string{
 	"awsElasticBlockStore", "azureDisk", "azureFile", "cephfs", "cinder", "flexVolume", "flocker", "gcePersistentDisk", "glusterfs",
 	"photonPersistentDisk", "portworxVolume", "quobyte", "rbd", "scaleIO", "storageos", "vsphereVolume",
 }
-
-// formatDrivers is the first stored format whose builds recognize volumes of other CSI drivers.
-// Older builds would treat them as volumes that skein manages.
-const formatDrivers = kind.FormatReleased + 7
 
 // Remote returns the source or CSI driver of a volume that no node can mount, or "" for other
 // volumes.
@@ -38,15 +31,4 @@ func Remote(s *corev1.PersistentVolumeSpec) string {
 		}
 	}
 	return ""
-}
-
-func volumeFormat(v *corev1.PersistentVolume) (format uint32, cause string) {
-	source := Remote(&v.Spec)
-	if source != "" && v.Spec.CSI != nil {
-		return formatDrivers, "the driver " + source
-	}
-	if source != "" {
-		return podspec.FormatUnavailable, "spec." + source
-	}
-	return 0, ""
 }

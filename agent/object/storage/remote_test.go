@@ -10,9 +10,8 @@ func TestForeignCSIVolumeIsNotManaged(t *testing.T) {
 	for driver, managed := range map[string]bool{VolumeDriver: true, "": true, "efs.csi.aws.com": false} {
 		v := &corev1.PersistentVolume{}
 		v.Spec.CSI = &corev1.CSIPersistentVolumeSource{Driver: driver, VolumeHandle: "v"}
-		format, cause := volumeFormat(v)
-		if IsManual(v) == managed || Reaches(v, "n1", nil) != managed || (Remote(&v.Spec) == "") != managed || (format == 0) != managed {
-			t.Errorf("driver %q: manual = %t, reachable = %t, remote = %q, format = %d (%s); want managed = %t", driver, IsManual(v), Reaches(v, "n1", nil), Remote(&v.Spec), format, cause, managed)
+		if IsManual(v) == managed || Reaches(v, "n1", nil) != managed || (Remote(&v.Spec) == "") != managed {
+			t.Errorf("driver %q: manual = %t, reachable = %t, remote = %q; want managed = %t", driver, IsManual(v), Reaches(v, "n1", nil), Remote(&v.Spec), managed)
 		}
 	}
 }

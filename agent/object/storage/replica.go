@@ -12,12 +12,8 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/skein-dev/skein/agent/object/core"
-	"github.com/skein-dev/skein/agent/object/kind"
 	"github.com/skein-dev/skein/agent/object/storage/backup"
 )
-
-// FormatVolumeCopies is the first stored format that supports volume replicas and moves.
-const FormatVolumeCopies = kind.FormatReleased + 2
 
 // User settings on a PersistentVolumeClaim or claim template.
 const (
@@ -29,9 +25,6 @@ const (
 	// AnnotationSyncInterval is the pause between two syncs of a replica, such as "30s".
 	AnnotationSyncInterval = "skein.dev/sync-interval"
 )
-
-// FormatSyncInterval is the first stored format whose nodes honor AnnotationSyncInterval.
-const FormatSyncInterval = 13
 
 // AnnotationShared is "true" on a claim that the replicas of a workload are meant to write to at
 // the same time. It only turns warnings off, so it must not depend on the stored format. The key
@@ -170,8 +163,8 @@ func CopyCommand(text string) ([]string, error) {
 
 // ClusterAnnotations are the PersistentVolume annotations that only the cluster writes.
 var ClusterAnnotations = []string{
-	AnnotationVolumeNew, AnnotationKeptUntil, AnnotationVolumeUnused, AnnotationVolumeDiscarded, AnnotationVolumeGeneration, AnnotationVolumeCopies, AnnotationVolumeMove,
-	AnnotationVolumeLeased, AnnotationVolumePods, AnnotationVolumeQuarantined, AnnotationVolumeFrom, AnnotationVolumeClaim, backup.AnnotationStatus,
+	AnnotationVolumeNew, AnnotationKeptUntil, AnnotationVolumeUnused, AnnotationVolumeDiscarded, AnnotationVolumeGeneration,
+	AnnotationVolumeLeased, AnnotationVolumeFrom, AnnotationVolumeClaim,
 	backup.AnnotationLast, backup.AnnotationState, AnnotationVolumeMirrored, AnnotationVolumeThin, AnnotationVolumeDeviceSize,
 	AnnotationVolumeNotMirrored, AnnotationVolumeReplaced,
 }

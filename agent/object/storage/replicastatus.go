@@ -126,19 +126,15 @@ func explainReplicas(e *kind.Explanation, c *corev1.PersistentVolumeClaim, v *co
 		return // package diagnose describes the copies, because it has the nodes' reports
 	}
 	s := &VolumeState{}
-	err := s.ReadAnnotations(v)
 	for _, obj := range facts.All("VolumeState") {
 		if stored, ok := obj.(*VolumeState); ok && stored.Name == v.Name && stored.VolumeUID == v.UID {
 			s = stored
-			err = nil
 		}
 	}
 	if s.FailoverProblem != "" {
 		e.Add("failover", e.Now, "The volume cannot fail over: "+s.FailoverProblem+".")
 	}
 	switch state := ReplicaStatusOf(c, v, s); {
-	case err != nil:
-		e.Missing = err.Error()
 	case state == nil:
 		e.Add("copies", e.Now, "The volume has no replica: skein only replicates volumes that it provisions.")
 	case state.Desired == 0:

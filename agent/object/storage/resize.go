@@ -4,9 +4,6 @@ import (
 	corev1 "k8s.io/api/core/v1"
 )
 
-// FormatMirrorGrowth is the first stored format in which every node reports a MirrorGrowth.
-const FormatMirrorGrowth = 14
-
 // A MirrorGrowth is a primary's report on the size of its file system.
 type MirrorGrowth struct {
 	// FileSystemSize is the part of the device that the file system covers, in bytes. It is 0 while

@@ -6,11 +6,6 @@ import (
 )
 
 const (
-	// FormatSnapshots is the first stored format with snapshots of mirrored volumes. An older build
-	// would write to a copy without saving the blocks that a snapshot needs.
-	FormatSnapshots = 14
-	// VersionWithoutSnapshots is the only release whose mirror process has no snapshots.
-	VersionWithoutSnapshots = "v0.4.0"
 	// MaxSnapshots is the number of snapshots at which a volume refuses another from a user. A copy
 	// can hold more, so that a revert remains possible.
 	MaxSnapshots = 50

@@ -14,10 +14,6 @@ import (
 	"github.com/skein-dev/skein/internal/storage/mirrorstate"
 )
 
-// FormatVolumeState is the first stored format with the kinds VolumeState and VolumeAssignment.
-// Earlier formats keep part of their content in annotations; see legacy.go.
-const FormatVolumeState = 12
-
 // A VolumeState is the leader's record of a PersistentVolume's replicas, moves and backups. It has
 // the name of the PersistentVolume.
 type VolumeState struct {
@@ -66,6 +62,11 @@ type VolumeState struct {
 	DataReplaced time.Time `json:"dataReplaced,omitzero"`
 }
 
+// NewVolumeState returns the empty state of a PersistentVolume.
+func NewVolumeState(v *corev1.PersistentVolume) *VolumeState {
+	return &VolumeState{ObjectMeta: metav1.ObjectMeta{Name: v.Name, UID: "state-" + v.UID}, VolumeUID: v.UID}
+}
+
 // A GroupRestore describes how a volume was restored together with another claim.
 type GroupRestore struct {
 	Claim string    `json:"claim"` // the claim that the user named
@@ -98,6 +99,11 @@ type VolumeAssignment struct {
 	Mirrors map[string]NodeMirror `json:"mirrors,omitempty"`
 	// Deleted maps the node's volumes whose claims were deleted to their retention deadlines.
 	Deleted map[string]time.Time `json:"deleted,omitempty"`
+}
+
+// NewVolumeAssignment returns the empty assignment of a node.
+func NewVolumeAssignment(node string, uid types.UID) *VolumeAssignment {
+	return &VolumeAssignment{ObjectMeta: metav1.ObjectMeta{Name: node, UID: "volumes-" + uid}}
 }
 
 // A NodeVolume is the part of a VolumeAssignment that describes one volume.
@@ -134,7 +140,7 @@ type NodeVolume struct {
 
 func internalKind(name string) kind.Kind {
 	return kind.Kind{
-		Name: name, APIVersion: kind.Group, Internal: true, Since: FormatVolumeState, NoLabelIndex: true,
+		Name: name, APIVersion: kind.Group, Internal: true, NoLabelIndex: true,
 		Restore: kind.RestoreNever, Deletion: kind.DeleteRefused, Writer: kind.RoleNone, Awaits: kind.No, OnDrain: kind.DrainNothing, Without: kind.WithoutParts,
 	}
 }

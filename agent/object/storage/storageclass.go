@@ -15,39 +15,12 @@ import (
 // StorageClassKind describes StorageClasses.
 func StorageClassKind() *kind.Kind {
 	return kind.New(kind.Kind{
-		Name: "StorageClass", APIVersion: "storage.k8s.io/v1", Plural: "storageclasses", Short: "sc", Manifest: true, Since: FormatManual,
+		Name: "StorageClass", APIVersion: "storage.k8s.io/v1", Plural: "storageclasses", Short: "sc", Manifest: true,
 		Restore: kind.RestoreEarly, Deletion: kind.DeleteAtOnce, Writer: kind.RoleAdmin, Awaits: kind.No, OnDrain: kind.DrainNothing,
 		Without: "Selectable Immutable Spec Status PodTemplate Scale Index Health RestoreStatus Explain",
 		Fields:  classRules,
 	}, kind.Parts[storagev1.StorageClass]{Columns: classColumns, Default: defaultClass, Validate: validateClass})
 }
-
-// FormatManual is the stored format that introduced StorageClasses, manually created
-// PersistentVolumes, and claims that only such volumes can satisfy.
-const FormatManual = kind.FormatReleased + 2
-
-// NewIn returns the feature of a volume or claim that builds before FormatManual would misread, or
-// "".
-func NewIn(obj kind.Object) string {
-	switch o := obj.(type) {
-	case *corev1.PersistentVolume:
-		if IsManual(o) {
-			return "the source of a PersistentVolume"
-		}
-	case *corev1.PersistentVolumeClaim:
-		if o.Spec.Selector != nil {
-			return "spec.selector"
-		}
-		if Shared(o) {
-			return "spec.accessModes"
-		}
-	}
-	return ""
-}
-
-// FormatLocalShared is the first stored format whose leaders provision a local volume for a shared
-// claim. Older ones leave it Pending.
-const FormatLocalShared = 12
 
 // LocalSharedWarning describes what a shared claim gets if no PersistentVolume matches it.
 func LocalSharedWarning(c *corev1.PersistentVolumeClaim) string {

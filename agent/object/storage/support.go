@@ -1,7 +1,6 @@
 package storage
 
 import (
-	"maps"
 	"slices"
 
 	corev1 "k8s.io/api/core/v1"
@@ -13,27 +12,23 @@ import (
 const (
 	featureDirectories = "DirectoryVolumes" // absent only on a node that declares nothing
 	featureMirrors     = "MirroredVolumes"
-	featureThin        = "ThinVolumes"
+	featureThin        = "ThinVolumes" // a leader of 0.7.0 requires it
 	featureQuotas      = "VolumeQuotas"
 )
 
 // NodeSupport describes the volumes that a node can hold. A node that has not reported it has no
 // obstacles.
 type NodeSupport struct {
-	NoMirrors  bool  // it lacks a kernel module or a program that mirrored volumes need
-	OldProcess bool  // its mirror process would reserve the whole size of a thin volume
-	Quotas     bool  // it enforces the size of a directory
-	Disk       int64 // the size of its largest disk, in bytes; 0 if that is unknown
+	NoMirrors bool  // it lacks a kernel module or a program that mirrored volumes need
+	Quotas    bool  // it enforces the size of a directory
+	Disk      int64 // the size of its largest disk, in bytes; 0 if that is unknown
 }
 
 // AddTo records s in a Node's status, which must already have its capacity.
 func (s NodeSupport) AddTo(status *corev1.NodeStatus) {
 	status.DeclaredFeatures = []string{featureDirectories}
 	if !s.NoMirrors {
-		status.DeclaredFeatures = append(status.DeclaredFeatures, featureMirrors)
-	}
-	if !s.NoMirrors && !s.OldProcess {
-		status.DeclaredFeatures = append(status.DeclaredFeatures, featureThin)
+		status.DeclaredFeatures = append(status.DeclaredFeatures, featureMirrors, featureThin)
 	}
 	if s.Quotas {
 		status.DeclaredFeatures = append(status.DeclaredFeatures, featureQuotas)
@@ -50,9 +45,8 @@ func (s NodeSupport) AddTo(status *corev1.NodeStatus) {
 func SupportOf(status *corev1.NodeStatus) NodeSupport {
 	has := func(feature string) bool { return slices.Contains(status.DeclaredFeatures, feature) }
 	return NodeSupport{
-		NoMirrors:  has(featureDirectories) && !has(featureMirrors),
-		OldProcess: has(featureMirrors) && !has(featureThin),
-		Quotas:     has(featureQuotas),
+		NoMirrors: has(featureDirectories) && !has(featureMirrors),
+		Quotas:    has(featureQuotas),
 		Disk: max(
 			status.Capacity.Storage().Value(),
 			status.Capacity.StorageEphemeral().Value(),
@@ -73,31 +67,12 @@ func (s NodeSupport) Obstacle(name string) string {
 
 // Support describes the volumes that a cluster can hold.
 type Support struct {
-	Format uint32                 // the stored format
-	Nodes  map[string]NodeSupport // by name, including the nodes that are down
-}
-
-// ThinObstacle returns why no thin volume can be created now, or "". A copy can be placed on any
-// node, so all of them must support it.
-func (s Support) ThinObstacle() string {
-	if s.Format < FormatThin {
-		return "a node runs an older version that does not support thin volumes"
-	}
-	for _, name := range slices.Sorted(maps.Keys(s.Nodes)) {
-		if s.Nodes[name].OldProcess {
-			return "node " + name + ` still runs the mirror process of release 0.4.0; "skein status" shows how to replace it`
-		}
-	}
-	return ""
+	Nodes map[string]NodeSupport // by name, including the nodes that are down
 }
 
 // AutomaticObstacle returns why every claim of an automatic class gets a directory now, or "". In a
 // small cluster, a volume starts with one copy.
 func (s Support) AutomaticObstacle() string {
-	if why := s.ThinObstacle(); why != "" {
-		return why
-	}
-
 	able := 0
 	for _, node := range s.Nodes {
 		if !node.NoMirrors {

@@ -2,10 +2,6 @@ package storage
 
 import storagev1 "k8s.io/api/storage/v1"
 
-// FormatThin is the first stored format with thin volumes and automatic classes. An older build
-// would reserve the whole size of a thin volume.
-const FormatThin = 14
-
 const (
 	// AnnotationThin is "true" on a claim whose mirrored volume need not be reserved in full. It is
 	// read only when the volume is created.

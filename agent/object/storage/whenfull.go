@@ -6,10 +6,6 @@ import (
 	corev1 "k8s.io/api/core/v1"
 )
 
-// FormatRoom is the first stored format with AnnotationWhenFull, MirrorState.Limited and
-// NodeMirror.Room. An older build would reject the first, and drop the others.
-const FormatRoom = 15
-
 // AnnotationWhenFull on a claim selects what happens to a write for which the disks of its thin
 // volume have no room. It can be changed at any time.
 const AnnotationWhenFull = "skein.dev/when-full"

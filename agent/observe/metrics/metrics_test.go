@@ -205,9 +205,13 @@ func allObjects() []object.Object {
 			Status:     corev1.PersistentVolumeClaimStatus{Phase: corev1.ClaimBound},
 		},
 		&corev1.PersistentVolume{
-			ObjectMeta: metav1.ObjectMeta{Name: "pvc-c", UID: "v", Annotations: map[string]string{storage.AnnotationVolumeCopies: `[{"node":"n2","at":"2026-01-01T00:00:00Z"},{"node":"n3"}]`}},
+			ObjectMeta: metav1.ObjectMeta{Name: "pvc-c", UID: "v"},
 			Spec:       corev1.PersistentVolumeSpec{ClaimRef: &corev1.ObjectReference{Namespace: "default", Name: "data"}},
 			Status:     corev1.PersistentVolumeStatus{Phase: corev1.VolumeBound},
+		},
+		&storage.VolumeState{
+			ObjectMeta: metav1.ObjectMeta{Name: "pvc-c", UID: "state-v"}, VolumeUID: "v",
+			Replicas: []storage.VolumeReplica{{Node: "n2", At: time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)}, {Node: "n3"}},
 		},
 		&object.Image{ObjectMeta: metav1.ObjectMeta{Name: "i", UID: "i"}, Spec: object.ImageSpec{Reference: "skein/demo:v1", Digest: "sha256:0", Size: 1000}},
 		&corev1.Secret{ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: "dbpassword", UID: "x"}, Data: map[string][]byte{"key-of-secret": []byte("hunter2")}},

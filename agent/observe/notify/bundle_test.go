@@ -153,19 +153,10 @@ func TestLargeGroupOmitsNoProblem(t *testing.T) {
 
 func TestNodeFailureIsRecordedWithoutTarget(t *testing.T) {
 	inWorld(t, func(w *world) {
-		w.format = cluster.FormatIncidentLog - 1
-		stop := w.start("n1", lead)
+		w.start("n1", lead)
 		w.pass(time.Hour, webDown)
 		lost := []corev1.NodeCondition{{Type: corev1.NodeReady, Status: corev1.ConditionUnknown}}
 		w.put(&corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: "n3"}, Status: corev1.NodeStatus{Conditions: lost}})
-		w.pass(2*time.Minute, powerCut, webDown)
-		if _, stored := w.store.Get(incidentLogKey); stored || w.samples == 0 {
-			t.Errorf("during an upgrade: got %d samples and stored = %t, want samples but no record", w.samples, stored)
-		}
-
-		stop()
-		w.format = cluster.FormatIncidentLog
-		w.start("n2", lead)
 		w.pass(2*time.Minute, powerCut, webDown)
 		if last := w.lastIncident(); last.Problem != powerCutID || !last.Ended.IsZero() {
 			t.Errorf("the last incident is %+v, want the node's open one", last)

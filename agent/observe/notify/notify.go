@@ -68,8 +68,7 @@ type Config struct {
 	Voters func() (reachable, unreachable []string)
 	// Send makes one attempt to deliver a message.
 	Send       func(context.Context, *cluster.NotificationTarget, *delivery.Message) error
-	QuorumFile string        // records a reported loss of quorum until its resolution is sent
-	Format     func() uint32 // the newest stored format that all nodes support
+	QuorumFile string // records a reported loss of quorum until its resolution is sent
 	Now        func() time.Time
 	Logger     *slog.Logger
 }

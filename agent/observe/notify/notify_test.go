@@ -27,10 +27,9 @@ import (
 
 // A world is the cluster around a Notifier. Its target "hung" never responds.
 type world struct {
-	t      *testing.T
-	store  *state.Store
-	file   string
-	format uint32
+	t     *testing.T
+	store *state.Store
+	file  string
 
 	mu       sync.Mutex
 	leader   string
@@ -46,7 +45,7 @@ type world struct {
 func inWorld(t *testing.T, test func(w *world)) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		test(&world{t: t, store: state.New(), file: filepath.Join(t.TempDir(), "quorum"), format: cluster.FormatIncidentLog, leader: "n1", changed: make(chan struct{})})
+		test(&world{t: t, store: state.New(), file: filepath.Join(t.TempDir(), "quorum"), leader: "n1", changed: make(chan struct{})})
 	})
 }
 
@@ -128,7 +127,7 @@ func (w *world) send(ctx context.Context, t *cluster.NotificationTarget, m *deli
 func (w *world) start(name string, loop func(context.Context, *Notifier) error) (stop func()) {
 	n := New(Config{
 		Name: name, Consensus: w, Send: w.send, QuorumFile: w.file + name, Now: time.Now, Logger: slog.New(slog.DiscardHandler),
-		Format: func() uint32 { return w.format },
+
 		Voters: func() ([]string, []string) { return []string{"n2", "n4"}, []string{"n1", "n3", "n5"} },
 		Problems: func(context.Context) (out []Problem, _ error) {
 			w.with(func() {

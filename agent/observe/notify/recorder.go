@@ -139,7 +139,7 @@ func (r *recorder) record(in cluster.Incident) {
 }
 
 func (r *recorder) commit(ctx context.Context) error {
-	if r.stored.Last == nil || r.cfg.Format() < cluster.FormatIncidentLog {
+	if r.stored.Last == nil {
 		return nil
 	}
 

@@ -42,16 +42,14 @@ func TestUnwritableOperatorObjectsAreSkipped(t *testing.T) {
 	for _, tt := range []struct {
 		name, text string
 		by         store.Writer
-		format     uint32
 		installed  bool
 		skipped    int
 	}{
-		{"administrator", hook("example.test") + "\n---\n" + dials, store.Writer{Can: store.Unrestricted}, 12, false, 0},
-		{"editor", hook("example.test") + "\n---\n" + dials, editor, 12, false, 3},
-		{"upgrade", hook("example.test") + "\n---\n" + dials, store.Writer{Can: store.Unrestricted}, 11, false, 3},
-		{"installed", hook("example.test") + "\n---\n" + dials, editor, 12, true, 1},
-		{"built-in group", hook("apps"), editor, 12, false, 0},
-		{"policy", strings.ReplaceAll(dials, "Dial", "DialPolicy"), editor, 12, false, 1},
+		{"administrator", hook("example.test") + "\n---\n" + dials, store.Writer{Can: store.Unrestricted}, false, 0},
+		{"editor", hook("example.test") + "\n---\n" + dials, editor, false, 3},
+		{"installed", hook("example.test") + "\n---\n" + dials, editor, true, 1},
+		{"built-in group", hook("apps"), editor, false, 0},
+		{"policy", strings.ReplaceAll(dials, "Dial", "DialPolicy"), editor, false, 1},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			f := newFixture(t)
@@ -62,7 +60,7 @@ func TestUnwritableOperatorObjectsAreSkipped(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			s := store.New(store.Config{Log: f.Backend.Cfg.Consensus, Format: func() uint32 { return tt.format }})
+			s := store.New(store.Config{Log: f.Backend.Cfg.Consensus})
 			kept, _ := s.SkipExtensions(tt.by, list)
 			kept, _ = s.SkipUnavailable(tt.by, kept)
 			if len(list)-len(kept) != tt.skipped {

@@ -14,7 +14,6 @@ import (
 
 	"github.com/skein-dev/skein/agent/api/apitest"
 	"github.com/skein-dev/skein/agent/auth/audit"
-	"github.com/skein-dev/skein/agent/object/admissionpolicy"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
@@ -98,18 +97,6 @@ func TestPoliciesOfEarlierReleasesOnlyWarn(t *testing.T) {
 	}
 	restored.Kube("").Do("POST", core+"configmaps", configMap("b")).Want(422, "not today")
 	restored.Kube("").Do("POST", core+"secrets", "{metadata: {name: b}}").Want(201)
-}
-
-func TestPolicyIsInactiveDuringUpgrade(t *testing.T) {
-	f := newFixture(t)
-	f.Backend.Cfg.Format = func() uint32 { return admissionpolicy.FormatEnforced - 1 }
-	f.Backend.Store = f.Backend.NewStore()
-	resp, err := f.Apply(join(policy("new", "configmaps", refuseAll), binding("new", denies)))
-	if err != nil || !strings.Contains(resp.String(), "after all nodes are upgraded") {
-		t.Fatalf("Apply returned %v, %v; want a warning", resp, err)
-	}
-	f.MustApply(configMap("a"))
-	wantError(t, apitest.ErrorOf(f.Root.ActivateBindings(t.Context(), &skeinv1.ActivateBindingsRequest{All: true})), "older version")
 }
 
 func TestPolicyParameters(t *testing.T) {

@@ -87,11 +87,8 @@ type Config struct {
 	Transport http.RoundTripper
 	// RetryFor is passed to [s3bucket.Config].
 	RetryFor time.Duration
-	// Compatible reports whether some node runs a build that can read only
-	// archive.CompatibleFormat. Compatible may be nil.
-	Compatible func() bool
-	Now        func() time.Time // defaults to time.Now
-	Logger     *slog.Logger
+	Now      func() time.Time // defaults to time.Now
+	Logger   *slog.Logger
 }
 
 // Backups backs up and restores this node's volumes.
@@ -203,9 +200,6 @@ func (b *Backups) metadata(src *skeinv1.BackupSource, id string, snapshot Snapsh
 		Size:     src.GetSize(),
 		Class:    src.GetStorageClass(),
 		Manifest: src.GetManifest(),
-	}
-	if b.cfg.Compatible != nil && b.cfg.Compatible() {
-		about.Format = archive.CompatibleFormat
 	}
 	return about
 }

@@ -15,7 +15,6 @@ import (
 	"testing/synctest"
 	"time"
 
-	"connectrpc.com/connect/v2"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/skein-dev/skein/agent/object"
@@ -394,7 +393,7 @@ func TestTransientFailuresAreReportedLate(t *testing.T) {
 	withFixture(t, func(w *fixture) {
 		w.fails["n2"] = fmt.Errorf("dial node n2: %w", &net.OpError{Op: "dial", Err: os.ErrDeadlineExceeded})
 		w.fails["n3"] = replication.ErrFull
-		w.fails["n4"] = connect.NewError(connect.CodeUnimplemented, "404")
+		w.fails["n4"] = errors.New("the disk is read-only")
 		w.own("v1", "n2", "n3", "n4")
 		problems := func(reports []*skeinv1.CopyReport) string {
 			var out []string
@@ -404,7 +403,7 @@ func TestTransientFailuresAreReportedLate(t *testing.T) {
 			return strings.Join(out, "; ")
 		}
 		_, reports := w.advance(time.Minute)
-		if got := problems(reports); len(reports) != 2 || !strings.Contains(got, "disk of node n3 does not have enough free space") || !strings.Contains(got, "n4 runs an older build") {
+		if got := problems(reports); len(reports) != 2 || !strings.Contains(got, "disk of node n3 does not have enough free space") || !strings.Contains(got, "the disk is read-only") {
 			t.Errorf("problems in the first minute = %s, want only those of n3 and n4", got)
 		}
 		if _, reports = w.advance(time.Hour); len(reports) != 1 || problems(reports) != "node n2 is unreachable" {

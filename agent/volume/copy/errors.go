@@ -73,8 +73,6 @@ func explain(node string, err error) string {
 			replication.DefaultMaxFreeze, storage.AnnotationBeforeCopy)
 	case errors.Is(err, errAbsent):
 		return "the volume has no data on its node: no Pod has used it yet, or the data is lost"
-	case connect.CodeOf(err) == connect.CodeUnimplemented:
-		return "node " + node + " runs an older build that cannot store replicas: upgrade it"
 	case isUnreachable(err):
 		return "node " + node + " is unreachable"
 	}

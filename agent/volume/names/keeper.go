@@ -13,7 +13,6 @@ import (
 	"sync"
 	"time"
 
-	"connectrpc.com/connect/v2"
 	"golang.org/x/sync/errgroup"
 
 	"github.com/skein-dev/skein/agent/object"
@@ -307,25 +306,10 @@ func (k *Keeper) report(ctx context.Context, req *skeinv1.ReportNamesRequest) (*
 		k.unreported = true
 		k.mu.Unlock()
 	}
-	if connect.CodeOf(err) == connect.CodeUnimplemented {
-		return olderLeaderResponse(req, k.cfg.Origin()), nil
-	}
 	if err != nil {
 		return nil, err
 	}
 	return res, nil
-}
-
-// olderLeaderResponse stands in for a leader of release 0.6.0, whose cluster removes unassigned data as
-// before, unless that is from another history.
-func olderLeaderResponse(req *skeinv1.ReportNamesRequest, origin volumename.Origin) *skeinv1.ReportNamesResponse {
-	res := &skeinv1.ReportNamesResponse{Version: req.GetVersion()}
-	for _, data := range req.GetUnassigned() {
-		if data.GetName() == nil || namemsg.NameOf(data.GetName()).Origin == origin {
-			res.Known = append(res.Known, data.GetVolume())
-		}
-	}
-	return res
 }
 
 func (k *Keeper) setKnown(ids []string) {

@@ -20,10 +20,6 @@ const UnfrozenWarning = "the files changed too quickly for a freeze and were rea
 // snapshots of mirrored volumes.
 const SnapshotPrefix = ".snapshot-"
 
-// SnapshotFormat is the stored format from which all nodes honor SnapshotPrefix. In an incremental
-// backup, an older node would read the current data instead.
-const SnapshotFormat = 16
-
 // A Group selects the data of a claim's consistency group for a cluster backup.
 type Group struct {
 	Namespace, Claim string

@@ -51,9 +51,7 @@ const (
 
 // About is the metadata of an archive.
 type About struct {
-	// Format is set by Write. A caller that passes CompatibleFormat gets an archive that older
-	// releases can read, unless a path exceeds PATH_MAX. In that format, every hole is hashed as
-	// zeros.
+	// Format is set by Write.
 	Format int    `json:"format"`
 	ID     string `json:"id"`             // backup ID
 	Base   string `json:"base,omitempty"` // ID of the full backup that an incremental one is based on

@@ -88,14 +88,6 @@ func TestReleasedArchives(t *testing.T) {
 	noError(t, err)
 	changes, _, _ := save(t, dir, "new", index)
 	wantRestored(t, dir, read("full.tar.zst"), changes, removeDeleted)
-
-	var compatible bytes.Buffer
-	res, _, err := Write(t.Context(), &compatible, dir, About{ID: "new", Format: CompatibleFormat}, index)
-	noError(t, err)
-	if res.Format != CompatibleFormat || res.Bytes != int64(len("new\nadded\n")) {
-		t.Errorf("compatible incremental archive has format %d and %d bytes, want only the two changed files", res.Format, res.Bytes)
-	}
-	wantRestored(t, dir, read("full.tar.zst"), compatible.Bytes(), removeDeleted+" && "+removeEscaped)
 }
 
 func TestMetadataAtTheLimitsOfFileSystems(t *testing.T) {

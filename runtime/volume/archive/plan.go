@@ -39,10 +39,8 @@ type plan struct {
 	bytes   int64            // their data
 }
 
-// newPlan lists the volume in dir and chooses the oldest format that can hold it. If compatible is
-// set, it chooses format 2 only if format 1 cannot hold the volume, even where format 1 is slower
-// or less convenient.
-func newPlan(ctx context.Context, dir string, base *Index, cache *Cache, compatible bool) (*plan, error) {
+// newPlan lists the volume in dir and chooses the oldest format that can hold it.
+func newPlan(ctx context.Context, dir string, base *Index, cache *Cache) (*plan, error) {
 	p := &plan{format: CompatibleFormat, isDir: map[string]bool{}, sparse: map[inode]bool{}, deleted: map[string]bool{}}
 	p.layouts = map[inode]layout{}
 	holes := map[inode]int64{}
@@ -57,7 +55,7 @@ func newPlan(ctx context.Context, dir string, base *Index, cache *Cache, compati
 		p.isDir[name] = e.Type() == unix.S_IFDIR
 		longPaths = longPaths || len(name) >= unix.PathMax
 		id := inode{e.Stat.Dev, e.Stat.Ino}
-		if e.Type() == unix.S_IFREG && e.Stat.Size >= minSparseSize && !compatible && holes[id] == 0 {
+		if e.Type() == unix.S_IFREG && e.Stat.Size >= minSparseSize && holes[id] == 0 {
 			n, err := holeBytes(e)
 			if err != nil {
 				return err
@@ -87,7 +85,7 @@ func newPlan(ctx context.Context, dir string, base *Index, cache *Cache, compati
 		}
 	}
 	if base != nil {
-		p.findDeleted(base, compatible)
+		p.findDeleted(base)
 	}
 	if longPaths || len(p.sparse) > 0 || p.deleted["."] {
 		p.format = format
@@ -135,7 +133,7 @@ func holeBytes(e *disk.Entry) (int64, error) {
 // findDeleted fills p.deleted. A manual restore reads the list with "xargs -d '\n'", so the list
 // cannot hold a name with a newline. The directory that contains such a name is listed instead, and
 // is then written again.
-func (p *plan) findDeleted(base *Index, compatible bool) {
+func (p *plan) findDeleted(base *Index) {
 	// A directory sorts before its contents.
 	for _, name := range slices.Sorted(maps.Keys(base.entries)) {
 		isDir, exists := p.isDir[name]
@@ -145,9 +143,6 @@ func (p *plan) findDeleted(base *Index, compatible bool) {
 		listed := name
 		for strings.Contains(listed, "\n") {
 			listed = path.Dir(listed)
-		}
-		if listed == "." && compatible {
-			listed = name
 		}
 		p.deleted[listed] = true
 	}

@@ -76,17 +76,16 @@ func TestHugeHolesAreSkipped(t *testing.T) {
 func TestPlanPrefersTheCompatibleFormat(t *testing.T) {
 	t.Parallel()
 	for _, tt := range []struct {
-		size       int64
-		compatible bool
-		want       int
-	}{{holeBudget / 2, false, 1}, {holeBudget, false, 2}, {hugeSize, true, 1}} {
+		size int64
+		want int
+	}{{holeBudget / 2, 1}, {holeBudget, 2}} {
 		dir := t.TempDir()
 		writeAt(t, dir+"/a", tt.size, 0, "a")
 		writeAt(t, dir+"/b", tt.size, 0, "b")
-		p, err := newPlan(t.Context(), dir, nil, nil, tt.compatible)
+		p, err := newPlan(t.Context(), dir, nil, nil)
 		noError(t, err)
 		if p.format != tt.want {
-			t.Errorf("two files of %d bytes, compatible %v: format %d, want %d", tt.size, tt.compatible, p.format, tt.want)
+			t.Errorf("two files of %d bytes: format %d, want %d", tt.size, p.format, tt.want)
 		}
 	}
 }

@@ -37,7 +37,7 @@ func Write(ctx context.Context, w io.Writer, dir string, about About, base *Inde
 func WriteCached(
 	ctx context.Context, w io.Writer, dir string, about About, base *Index, cache *Cache,
 ) (*Result, *Index, error) {
-	p, err := newPlan(ctx, dir, base, cache, about.Format == CompatibleFormat)
+	p, err := newPlan(ctx, dir, base, cache)
 	if err != nil {
 		return nil, nil, err
 	}

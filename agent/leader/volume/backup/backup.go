@@ -13,7 +13,6 @@ import (
 	"github.com/skein-dev/skein/agent/leader/controller"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/projectop"
-	"github.com/skein-dev/skein/agent/object/storage"
 	"github.com/skein-dev/skein/consensus/state"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
@@ -126,10 +125,6 @@ func (s *Scheduler) Run(ctx context.Context) error {
 
 // sync updates the status of all claims and queues the jobs that are due.
 func (s *Scheduler) sync(ctx context.Context) {
-	if s.term.Format() < storage.FormatVolumeCopies {
-		return // an older build may become the leader
-	}
-
 	clear(s.finished)
 	s.waiting = nil
 	for _, row := range s.term.Store.List(object.KindPersistentVolumeClaim, "", "") {

@@ -117,9 +117,8 @@ func (s *Scheduler) commitStatus(
 	}
 	defer release()
 
-	format := s.term.Format()
 	now := s.term.Now()
-	ops, events, err := object.UpdateBackupStatus(s.term.Store, format, members, now, change)
+	ops, events, err := object.UpdateBackupStatus(s.term.Store, members, now, change)
 	if err != nil {
 		return err
 	}

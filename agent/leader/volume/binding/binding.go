@@ -195,7 +195,7 @@ func (tx *Transaction) bindClaim(key state.Key, node string, picked picks, kind 
 
 	// Only a lease guarantees that the Pod has stopped on a lost node.
 	_, automatic := storage.FailoverAfter(claim)
-	bound.Leased = automatic && tx.term.Format() >= storage.FormatVolumeCopies
+	bound.Leased = automatic
 	return bound, nil
 }
 

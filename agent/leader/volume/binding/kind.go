@@ -39,8 +39,7 @@ func chooseKind(c *cache.Cache, inventory *storage.Inventory, claim *corev1.Pers
 	case inventory.Automatic(claim):
 		return automaticKind(c, claim, node)
 	case inventory.Mirrors(claim):
-		thin, _ := c.NewMirror(node)
-		return volumeKind{mirrored: true, thin: thin && storage.RequestsThin(claim)}
+		return volumeKind{mirrored: true, thin: storage.RequestsThin(claim)}
 	case inventory.MissesDefault(claim):
 		why := fmt.Sprintf("it names StorageClass %q, which does not exist; the default class applies only to claims that name none",
 			inventory.ClassOf(claim))

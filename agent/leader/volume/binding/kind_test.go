@@ -2,7 +2,6 @@ package binding_test
 
 import (
 	"strings"
-	"sync/atomic"
 	"testing"
 	"time"
 
@@ -12,7 +11,6 @@ import (
 	"k8s.io/apimachinery/pkg/api/resource"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
-	"github.com/skein-dev/skein/agent/leader"
 	"github.com/skein-dev/skein/agent/leader/leadertest"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/storage"
@@ -105,7 +103,6 @@ func wantKind(w *leadertest.World, claim string, want storage.Ownership, note st
 func TestKindOfNewVolume(t *testing.T) {
 	requestsThin := annotated(storage.AnnotationThin, "true")
 	readWriteMany := func(c *corev1.PersistentVolumeClaim) { c.Spec.AccessModes[0] = corev1.ReadWriteMany }
-	oldProcess := storage.NodeSupport{OldProcess: true}
 	quotas := storage.NodeSupport{Quotas: true}
 
 	for name, tt := range map[string]struct {
@@ -128,10 +125,8 @@ func TestKindOfNewVolume(t *testing.T) {
 		"waits for its node":     {claim: []claimChange{annotated(storage.AnnotationOnNodeLoss, "wait")}, note: "on-node-loss"},
 		"unknown class":          {claim: []claimChange{ofClass("gp2")}, note: `"gp2", which does not exist`},
 		"no modules":             {nodes: storage.NodeSupport{NoMirrors: true}, note: "no node supports"},
-		"old process":            {nodes: oldProcess, note: "release 0.4.0"},
 		"mirrored":               {claim: []claimChange{ofClass("mirrored")}, want: reserved},
 		"thin":                   {claim: []claimChange{ofClass("mirrored"), requestsThin}, want: thin},
-		"thin, old process":      {claim: []claimChange{ofClass("mirrored"), requestsThin}, nodes: oldProcess, want: reserved},
 		"forged device size":     {claim: []claimChange{ofClass("mirrored"), annotated(storage.AnnotationVolumeDeviceSize, "99999999999")}, want: reserved},
 		"declined, but reserved": {claim: []claimChange{ofClass("mirrored"), annotated(storage.AnnotationMirrored, "false")}, want: reserved},
 	} {
@@ -258,28 +253,6 @@ func TestSmallClusterGetsAutomaticVolume(t *testing.T) {
 		w.Deploy("db", 1, "db:v1", leadertest.MountClaims("data"))
 		w.Settle()
 		wantKind(w, "data", automatic, "")
-	})
-}
-
-func TestThinVolumeNeedsFormat(t *testing.T) {
-	leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
-		var format atomic.Uint32
-		format.Store(storage.FormatThin - 1)
-		w.StopLeader()
-		w.Configure(func(cfg *leader.Config) { cfg.Format = format.Load })
-		w.StartLeader()
-
-		deploy := func(name string) {
-			putClaim(w, name, ofClass("mirrored"), annotated(storage.AnnotationThin, "true"))
-			w.Deploy(name, 1, "db:v1", leadertest.MountClaims(name))
-			w.Settle()
-		}
-		deploy("before")
-		format.Store(storage.FormatThin)
-		deploy("after")
-
-		wantKind(w, "before", reserved, "")
-		wantKind(w, "after", thin, "")
 	})
 }
 

@@ -28,10 +28,8 @@ type Lifecycle struct {
 	unboundEvents map[types.UID]controller.Event // the last event of each unbound claim
 }
 
-// NewLifecycle returns a Lifecycle for one term. It must be called before the term's controllers
-// start, because it gives the cache the stored format, on which the kinds of new volumes depend.
+// NewLifecycle returns a Lifecycle for one term.
 func NewLifecycle(term *controller.Term) *Lifecycle {
-	term.Cache.Format = term.Format
 	return &Lifecycle{term: term, unboundEvents: map[types.UID]controller.Event{}}
 }
 
@@ -39,10 +37,7 @@ func NewLifecycle(term *controller.Term) *Lifecycle {
 // and retains their data for a limited time. It rebinds a retained volume when a claim with the
 // same name is created.
 func (l *Lifecycle) Sync(ctx context.Context) error {
-	format := l.term.Format()
-
 	l.term.Cache.Lock()
-	l.term.Cache.SetFormat(format)
 	generation := l.term.Cache.VolumeGeneration
 	empty := len(l.term.Cache.Volumes) == 0 && len(l.term.Cache.Claims) == 0
 	claimsEnding := l.term.Cache.EndingClaims()
@@ -141,7 +136,7 @@ func (p *pass) syncInventory() error {
 func (p *pass) updateAssignments() error {
 	for node, deadlines := range p.deadlines {
 		update := func(assignment *storage.VolumeAssignment) { assignment.Deleted = deadlines }
-		ops, err := object.UpdateVolumeAssignment(p.term.Store, p.term.Format(), node, update)
+		ops, err := object.UpdateVolumeAssignment(p.term.Store, node, update)
 		if err != nil {
 			return err
 		}

@@ -149,7 +149,7 @@ func (p *pass) syncReleased(pv *corev1.PersistentVolume, row *state.Row) error {
 
 	node := storage.VolumeNode(pv)
 	if pv.DeletionTimestamp != nil && !mounted {
-		unconfirmable := p.now.After(until.Add(forgetAfter)) && p.cannotConfirm(node)
+		unconfirmable := p.now.After(until.Add(forgetAfter)) && p.term.Cache.NodeUID(node) == "" // the node has left the cluster
 		if unconfirmable || p.term.Cache.IsRemoved(pv.Name) {
 			p.ops = append(p.ops, object.Remove(row, p.now))
 			return nil
@@ -190,14 +190,4 @@ func (p *pass) updateRetention(pv *corev1.PersistentVolume, mounted bool) (until
 		return p.now, true
 	}
 	return until, changed
-}
-
-// cannotConfirm reports whether a node is unable to confirm the deletion of a volume, because the
-// node has left the cluster or runs an older build. Any other node keeps receiving the deletion
-// request until it confirms.
-func (p *pass) cannotConfirm(node string) bool {
-	if p.term.Cache.NodeUID(node) == "" {
-		return true
-	}
-	return p.term.Format() < storage.FormatVolumeCopies && p.term.Cache.IsReady(node)
 }

@@ -3,7 +3,6 @@ package binding_test
 import (
 	"fmt"
 	"strings"
-	"sync/atomic"
 	"testing"
 	"time"
 
@@ -12,7 +11,6 @@ import (
 	"k8s.io/apimachinery/pkg/api/resource"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
-	"github.com/skein-dev/skein/agent/leader"
 	"github.com/skein-dev/skein/agent/leader/leadertest"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/core"
@@ -261,28 +259,6 @@ func TestSharedClaimGetsLocalVolume(t *testing.T) {
 		w.Settle()
 		if got := claimNamed(w, "data").Spec.VolumeName; got != volume {
 			t.Errorf("the new claim has volume %q, want %q", got, volume)
-		}
-	})
-}
-
-func TestMirroredClaimWaitsForFormat(t *testing.T) {
-	leadertest.Run(t, []string{"n1", "n2", "n3"}, func(w *leadertest.World) {
-		var format atomic.Uint32
-		format.Store(storage.FormatMirrored - 1)
-		w.StopLeader()
-		w.Configure(func(cfg *leader.Config) { cfg.Format = format.Load })
-		w.StartLeader()
-		putClassClaim(w, "data", storage.ClassMirrored)
-		w.Deploy("db", 1, "db:v1", leadertest.MountClaims("data"))
-		w.Settle()
-		if name := claimNamed(w, "data").Spec.VolumeName; name != "" {
-			t.Fatalf("the claim got volume %s before the upgrade", name)
-		}
-		format.Store(storage.FormatMirrored)
-		time.Sleep(time.Minute)
-		w.Settle()
-		if v := getVolume(w, claimNamed(w, "data").Spec.VolumeName); !storage.OwnershipOf(v).Mirrored {
-			t.Error("the claim got a directory")
 		}
 	})
 }

@@ -25,9 +25,8 @@ func claimKeyOf(pv *corev1.PersistentVolume) state.Key {
 // loadInventory reads the StorageClasses and volumes available to claims.
 func loadInventory(term *controller.Term) (*storage.Inventory, error) {
 	inventory := &storage.Inventory{
-		Classes:   map[string]*storagev1.StorageClass{},
-		Volumes:   map[string]*corev1.PersistentVolume{},
-		NoMirrors: term.Format() < storage.FormatMirrored,
+		Classes: map[string]*storagev1.StorageClass{},
+		Volumes: map[string]*corev1.PersistentVolume{},
 	}
 
 	for _, row := range term.Store.List(object.KindStorageClass, "", "") {
@@ -94,7 +93,7 @@ func newVolume(
 		Thin:       kind.thin,
 		DeviceSize: kind.deviceSize,
 	})
-	if kind.notMirrored != "" && term.Format() >= storage.FormatThin {
+	if kind.notMirrored != "" {
 		storage.SetNotMirrored(pv, kind.notMirrored)
 	}
 	storage.BindClaim(claim, pv)

@@ -11,7 +11,6 @@ import (
 	"github.com/skein-dev/skein/agent/leader/leadertest"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/core"
-	"github.com/skein-dev/skein/agent/object/objecttest"
 	"github.com/skein-dev/skein/agent/object/storage"
 	"github.com/skein-dev/skein/consensus/state"
 )
@@ -65,8 +64,9 @@ func TestDrainMovesDeletedData(t *testing.T) {
 				if current := storage.VolumeNode(v); (current != owner) != tt.moves {
 					t.Fatalf("the data was on %s and is on %s, want it moved only for a user's drain; annotations: %v", owner, current, v.Annotations)
 				}
-				if _, released := storage.KeptUntil(v); !released || v.Annotations[storage.AnnotationVolumeMove] != "" {
-					t.Errorf("got annotations %v, want a released volume without a move", v.Annotations)
+				s, err := object.VolumeStateOf(d.Store, v)
+				if _, released := storage.KeptUntil(v); !released || s.Move != nil || err != nil {
+					t.Errorf("got annotations %v and the move %v (%v), want a released volume without a move", v.Annotations, s.Move, err)
 				}
 				if !tt.moves {
 					return
@@ -95,10 +95,12 @@ func TestDeletedDataStaysReplicated(t *testing.T) {
 		if err != nil || len(planned) != 1 {
 			t.Fatalf("got replicas %+v and error %v, want exactly one replica", planned, err)
 		}
-		if err := objecttest.SetVolumeCopies(v, []storage.VolumeReplica{{Node: planned[0].Node}}); err != nil { // as if the first transfer were pending
+		pending, err := object.VolumeStateOf(d.Store, v)
+		if err != nil {
 			t.Fatal(err)
 		}
-		d.Put(v)
+		pending.Replicas = []storage.VolumeReplica{{Node: planned[0].Node}} // as if the first transfer were pending
+		d.Put(pending)
 		time.Sleep(10 * time.Minute)
 		copies, err := d.copiesOfVolume(d.volumeNamed(id))
 		if err != nil || len(copies) != 1 || copies[0].At.IsZero() {

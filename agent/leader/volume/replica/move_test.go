@@ -16,7 +16,6 @@ import (
 	"github.com/skein-dev/skein/agent/leader/volume/replica/reports"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/core"
-	"github.com/skein-dev/skein/agent/object/objecttest"
 	"github.com/skein-dev/skein/agent/object/storage"
 	logv1 "github.com/skein-dev/skein/proto/log/v1"
 )
@@ -306,17 +305,12 @@ func TestDrainKeepsStatefulSetPodsApart(t *testing.T) {
 		d.PutStatefulSet("db", 2, "db:v1", leadertest.ClaimTemplate("1Gi"))
 		time.Sleep(10 * time.Second)
 		for range 3 {
-			v := d.VolumeOf("data-db-0") // put its replica on the other Pod's node
-			if err := objecttest.SetVolumeCopies(v, []storage.VolumeReplica{{Node: d.VolumeNode("data-db-1")}}); err != nil {
-				t.Fatal(err)
-			}
-			op, err := object.Put(v, leadertest.Found(d.Store.Get(object.KeyOf(v))).Version)
+			s, err := object.VolumeStateOf(d.Store, d.VolumeOf("data-db-0"))
 			if err != nil {
 				t.Fatal(err)
 			}
-			if _, err := d.Commit(d.Ctx, &logv1.Txn{Ops: []*logv1.Op{op}}); err != nil {
-				t.Fatal(err)
-			}
+			s.Replicas = []storage.VolumeReplica{{Node: d.VolumeNode("data-db-1")}} // on the other Pod's node
+			d.Put(s)
 			time.Sleep(10 * time.Minute)
 			from := d.VolumeNode("data-db-0")
 			d.EditNode(from, func(n *corev1.Node) {

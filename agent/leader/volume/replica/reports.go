@@ -169,7 +169,7 @@ func (c *Controller) commitProposal(
 	}
 
 	v.State.Mirror.Set(record, c.term.Now())
-	ops, err := object.PutVolumeState(c.term.Store, c.term.Format(), v.PV, v.State)
+	ops, err := object.PutVolumeState(c.term.Store, v.PV, v.State)
 	if err != nil {
 		return mirrorstate.Record{}, err
 	}

@@ -79,7 +79,7 @@ func (c *Controller) measure(ctx context.Context, disks map[string]*disk) {
 		wg.Go(func() {
 			usage, err := c.fetcher.VolumeUsage(ctx, node, nodeDisk.sizes)
 			if err != nil {
-				return // the node is down or runs an older build; keep the previous state
+				return // the node is down; keep the previous state
 			}
 
 			nodeDisk.usage = usage

@@ -66,7 +66,7 @@ func (e *rollout) awaitData() error {
 // startsNewRevision reports whether the step creates the first Pods of a revision that follows
 // another one and mounts a mirrored volume.
 func (e *rollout) startsNewRevision() bool {
-	if e.step.create == 0 || e.target == nil || len(e.pods.current) > 0 || !e.isProgressing() || e.Format() < release.Format {
+	if e.step.create == 0 || e.target == nil || len(e.pods.current) > 0 || !e.isProgressing() {
 		return false
 	}
 	if !slices.ContainsFunc(e.revisions, func(rev *revision) bool { return rev != e.current }) {

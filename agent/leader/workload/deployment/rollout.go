@@ -219,7 +219,7 @@ func (e *rollout) revision() error {
 	if e.current == nil {
 		e.number++
 		e.target = NewRevision(e.d, e.hash, e.number, e.UID(), e.now)
-		e.target.Spec.Deployment = e.settings()
+		e.target.Spec.Deployment = settingsOf(e.d)
 		e.ports.Annotate(e.target)
 		e.changed = true
 		e.out.AddEvent(e.out.About, corev1.EventTypeNormal, "NewRevision", "created revision %d (%s)", e.number, e.target.Name)

@@ -74,14 +74,6 @@ func withSkeinSettings(recorded *apps.RevisionDeployment, d *appsv1.Deployment) 
 	return &out
 }
 
-// settings returns what the requested Revision should record, or nil during an upgrade.
-func (e *rollout) settings() *apps.RevisionDeployment {
-	if e.Format() < apps.FormatRevisionDeployment {
-		return nil
-	}
-	return settingsOf(e.d)
-}
-
 // isDescribed reports whether the Deployment's change cause and settings apply to rev. Users may set
 // the cause before or after they make a change, so it applies to whichever Revision is requested at
 // the time.
@@ -110,10 +102,7 @@ func ignoredOf(t *corev1.PodTemplateSpec) *podspec.Ignored {
 
 // settingsFor returns what an existing Revision should record.
 func (e *rollout) settingsFor(rev *revision) *apps.RevisionDeployment {
-	switch {
-	case e.Format() < apps.FormatRevisionDeployment:
-		return rev.settings
-	case e.isDescribed(rev):
+	if e.isDescribed(rev) {
 		return settingsOf(e.d)
 	}
 	return withSkeinSettings(rev.settings, e.d)

@@ -42,10 +42,6 @@ const (
 	AnnotationVerify = "skein.dev/backup-verify"
 )
 
-// FormatVerify is the first stored format whose builds accept AnnotationVerify, AnnotationLast and
-// AnnotationState.
-const FormatVerify = 12
-
 // Settings lists the annotations that configure backups.
 var Settings = []string{AnnotationSchedule, AnnotationTo, AnnotationSecret, AnnotationKeep, AnnotationVerify}
 

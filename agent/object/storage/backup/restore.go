@@ -23,9 +23,6 @@ const (
 	AnnotationStoppedReplicas = "backup.skein.dev/stopped-replicas"
 )
 
-// FormatRestoring is the first stored format whose builds honor AnnotationRestoring.
-const FormatRestoring = 13
-
 // StoppedReplicas returns the replicas of a workload that a restore has scaled to zero, or else 0.
 // scale is the Scale of its kind, and may be nil.
 func StoppedReplicas(obj kind.Object, scale func(kind.Object) **int32) int32 {

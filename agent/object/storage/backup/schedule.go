@@ -2,7 +2,6 @@ package backup
 
 import (
 	"fmt"
-	"regexp"
 	"strings"
 	"time"
 
@@ -24,23 +23,6 @@ type interval time.Duration
 
 func (d interval) Next(after time.Time) time.Time {
 	return after.Truncate(time.Second).Add(time.Duration(d)).UTC()
-}
-
-// FormatExtendedSyntax is the first stored format whose builds parse every valid schedule.
-const FormatExtendedSyntax = 12
-
-var (
-	// sundayLast matches a schedule whose last field has the weekday 7, or a range from another day
-	// to Sunday.
-	sundayLast = regexp.MustCompile(`(?i)(([\s,]|\w-)\+?0*7([,/-]\S*)?|([1-6]|mon|tue|wed|thu|fri|sat)-\+?(0+|sun)([,/]\S*)?)\s*$`)
-	// freeDescriptor matches a descriptor such as @daily that has capitals or surrounding spaces.
-	freeDescriptor = regexp.MustCompile(`@[a-z]*([A-Z]|\s+$)|^\s+@`)
-)
-
-// UsesExtendedSyntax reports whether a valid schedule is one that builds before
-// FormatExtendedSyntax cannot parse.
-func UsesExtendedSyntax(text string) bool {
-	return sundayLast.MatchString(text) || freeDescriptor.MatchString(text)
 }
 
 // parseSchedule parses the value of AnnotationSchedule. It returns nil for "never".

@@ -91,34 +91,3 @@ func TestSchedulesMatchRobfig(t *testing.T) {
 		t.Errorf("only %d of %d schedules were valid", compared, len(texts))
 	}
 }
-
-// Exactly the schedules that robfig/cron rejects must require the newer stored format. Otherwise a
-// leader that runs an older build could find a schedule that it cannot parse, or a schedule that it
-// can parse would be rejected while that build is still in the cluster.
-func TestExtendedSyntaxMatchesRobfigRejects(t *testing.T) {
-	t.Parallel()
-	texts := []string{"@daily", "@Daily", "@HOURLY", " @daily", "@daily ", "TZ=UTC  @weekly", "TZ=UTC @every 7h", "7 7 7 7 *", " 0 3 * * 1 "}
-	days := []string{"0", "00", "1", "6", "7", "07", "+7", "sun", "Fri", "*"}
-	for _, a := range days {
-		for _, b := range days {
-			for _, form := range []string{"A", "A/7", "A,B", "A-B", "A-B/2", "A-B,1", "1,A-B"} {
-				texts = append(texts, "0 3 * * "+strings.NewReplacer("A", a, "B", b).Replace(form))
-			}
-		}
-	}
-	extended := 0
-	for _, text := range texts {
-		if _, err := parseSchedule(text); err != nil {
-			continue
-		}
-		_, err := cron.ParseStandard(text)
-		if got := UsesExtendedSyntax(text); got != (err != nil) {
-			t.Errorf("UsesExtendedSyntax(%q) = %v; robfig/cron returns %v", text, got, err)
-		} else if got {
-			extended++
-		}
-	}
-	if extended == 0 {
-		t.Error("no schedule uses the extended syntax")
-	}
-}

@@ -14,8 +14,6 @@ import (
 
 // Annotations that the leader writes on a PersistentVolume.
 const (
-	// AnnotationStatus holds the Status as JSON in stored formats without VolumeState.
-	AnnotationStatus = "skein.dev/volume-backup"
 	// AnnotationLast shows the ID of the last backup to clients that read PersistentVolumes.
 	AnnotationLast = "skein.dev/last-backup"
 	// AnnotationState shows the backup State to clients that read PersistentVolumes. It is absent

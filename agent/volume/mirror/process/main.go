@@ -127,7 +127,7 @@ func protect(cgroup string, log *slog.Logger) {
 		flusherErr = fmt.Errorf("PR_SET_IO_FLUSHER: %w", errno)
 	}
 
-	_ = os.WriteFile("/proc/self/comm", []byte("skein-mirror"), 0) // only for ps
+	_ = os.WriteFile("/proc/self/comm", []byte(processName), 0) // for ps and Find
 	cgroupErr := cgroupfs.Join(cgroup)
 	oomErr := os.WriteFile("/proc/self/oom_score_adj", []byte(oomScoreNever), 0)
 

@@ -51,7 +51,7 @@ func (b *Builder) Write() error {
 
 	anyVolumes := len(b.View.Volumes) > 0
 	for _, name := range b.View.NodeNames() {
-		if !anyVolumes && !b.mayHaveAssignment(name) {
+		if !anyVolumes && !b.hasAssignment(name) {
 			continue
 		}
 
@@ -69,16 +69,9 @@ func (b *Builder) Write() error {
 	return nil
 }
 
-// mayHaveAssignment reports whether a node may have a VolumeAssignment. It avoids decoding every
-// Node in a cluster that never had volumes.
-func (b *Builder) mayHaveAssignment(node string) bool {
-	key := state.Key{Kind: object.KindVolumeAssignment, Name: node}
-	if _, exists := b.View.Store.Get(key); exists {
-		return true
-	}
-
-	row, exists := b.View.Store.Get(model.NodeKey(node))
-	return exists && object.MayHave(row, object.HintNodeVolumes)
+func (b *Builder) hasAssignment(node string) bool {
+	_, exists := b.View.Store.Get(state.Key{Kind: object.KindVolumeAssignment, Name: node})
+	return exists
 }
 
 // assignDirectories returns the entries for directories and their replicas.

@@ -85,14 +85,14 @@ func (t *Txn) PutVolume(v *model.Volume) error {
 	}
 	storage.SetOwnership(v.PV, v.Ownership)
 
-	ops, err := object.PutVolumeState(t.term.Store, t.term.Format(), v.PV, v.State)
+	ops, err := object.PutVolumeState(t.term.Store, v.PV, v.State)
 	t.Add(ops...)
 	return err
 }
 
 // UpdateAssignment adds the operations that change a node's VolumeAssignment.
 func (t *Txn) UpdateAssignment(node string, update func(*storage.VolumeAssignment)) error {
-	ops, err := object.UpdateVolumeAssignment(t.term.Store, t.term.Format(), node, update)
+	ops, err := object.UpdateVolumeAssignment(t.term.Store, node, update)
 	if err != nil {
 		return err
 	}
