@@ -234,12 +234,11 @@ func TestUpgradeNamesExistingVolumes(t *testing.T) {
 	containers := pids(t, "n1")
 
 	bin = current
-	program := filepath.Join(current, "skeind")
-	l.reload("n1", program, l.programVersion(program))
+	rebooted := l.upgrade(release060, "n1")
 	for _, claim := range []string{"ledger", "plain", "dir-seed"} {
 		l.awaitNames(claim, 1)
 	}
-	if got := pids(t, "n1"); !reflect.DeepEqual(got, containers) {
+	if got := pids(t, "n1"); !rebooted && !reflect.DeepEqual(got, containers) {
 		t.Errorf("the containers have the processes %v, want %v", got, containers)
 	}
 }

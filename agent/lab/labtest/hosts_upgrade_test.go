@@ -13,7 +13,7 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
-	"github.com/skein-dev/skein/agent/object"
+	"github.com/skein-dev/skein/internal/protocol/compat"
 )
 
 // testVersion returns the version of the test packages of a kind, as skeind and as dpkg print it.
@@ -104,18 +104,25 @@ func (l *hostLab) runRelease(release string) (upgrade func(title, kind string, r
 	}
 }
 
-// Since 0.4.0, the release's own agents install the new packages, and share the Operation with the
-// upgraded agents.
+// The release's own agents install the new packages, and share the Operation with the upgraded agents.
 func TestHostsUpgradeFromReleaseThroughAPI(t *testing.T) {
-	for _, release := range releasesSince(release040) {
-		t.Run(release, func(t *testing.T) {
-			l := startHosts(t, 3, "--private")
-			upgrade := l.runRelease(release)
-			upgrade("to this build", "current", func() {
-				l.cluster("upgrade", "--package", testPackages("current"), "--settle", "5s")
+	l := startHosts(t, 3, "--private")
+	upgrade := l.runRelease(previousRelease)
+	upgrade("to this build, and back", previousRelease, func() {
+		l.cluster("upgrade", "--package", testPackages("current"), "--settle", "1h", "--no-wait")
+		for _, host := range []string{"h1", "h2", "h3"} {
+			l.await(5*time.Minute, "the upgrade of "+host, func() string {
+				if version := l.trySSH(host, "skeind version").out; strings.Contains(version, previousRelease) {
+					return version
+				}
+				return ""
 			})
-		})
-	}
+		}
+		l.cluster("upgrade", "--abort")
+	})
+	upgrade("to this build", "current", func() {
+		l.cluster("upgrade", "--package", testPackages("current"), "--settle", "5s")
+	})
 }
 
 func TestHostsUpgrade(t *testing.T) {
@@ -124,13 +131,21 @@ func TestHostsUpgrade(t *testing.T) {
 	hosts := []string{"h1", "h2", "h3"}
 	upgrade := l.runRelease(release030)
 
-	upgrade("from 0.3.0 over SSH", "current", func() {
+	upgrade("a running cluster of 0.3.0 is refused", release030, func() {
+		const step = "upgrade through 0.7.0, or stop all nodes"
+		l.expectOutput(1, []string{"cluster", "upgrade", "--yes", "--package", testPackages("current")}, step)
+		l.expectOutput(1, []string{"cluster", "up", "--yes", "--package", testPackages("current"), "h1", "admin@h2", "h3"}, step)
+	})
+	upgrade("from 0.3.0 over SSH, with all agents stopped", "current", func() {
+		for _, host := range hosts {
+			l.ssh(host, "systemctl stop skein")
+		}
 		printed := l.cluster("up", "--package", testPackages("current"), "h1", "admin@h2", "h3")
 		contains(l.lab, "the output", printed, mirrorAdvice)
 		l.expectMirroredByDefault(false)
 		for _, host := range hosts {
 			took := l.await(2*time.Minute, "the stored format to be raised", func() string {
-				return cmp.Diff(fmt.Sprint(object.FormatNewest), l.ssh(host, "cat /var/lib/skein/format"))
+				return cmp.Diff(fmt.Sprint(compat.Format), l.ssh(host, "cat /var/lib/skein/format"))
 			})
 			l.Logf("%s had the new format after %v", host, took)
 		}

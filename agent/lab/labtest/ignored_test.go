@@ -5,7 +5,6 @@ package labtest
 import (
 	"fmt"
 	"net/http"
-	"path/filepath"
 	"strings"
 	"testing"
 
@@ -56,13 +55,8 @@ func TestUpgradeStoresIgnoredFieldsWithoutRestart(t *testing.T) {
 	restarts := l.restarts()
 
 	bin = current
-	l.reload("n1", filepath.Join(current, "skeind"), strings.Fields(l.do(l.command("skeind", "--version")).out)[2])
-	l.await(recoveryTimeout, "the fields to be stored", func() string {
-		if got := l.tryApply(applied); got.code != 0 || strings.Contains(got.err, "until all nodes are upgraded") {
-			return got.out + got.err
-		}
-		return ""
-	})
+	l.upgrade(release030, "n1")
+	l.apply(applied)
 	write()
 	for path, want := range map[string]string{
 		db: `"priority":7`,

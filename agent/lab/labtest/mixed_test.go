@@ -16,10 +16,10 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
-	"github.com/skein-dev/skein/agent/object"
+	"github.com/skein-dev/skein/internal/protocol/compat"
 )
 
-const nextFormat = object.FormatNewest + 1
+const nextFormat = compat.Format + 1
 
 // buildNext builds skeind with the version "next" and support for one more stored format.
 func buildNext(t *testing.T) string {

@@ -7,7 +7,6 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
-	"time"
 
 	v1 "github.com/google/go-containerregistry/pkg/v1"
 	"github.com/google/go-containerregistry/pkg/v1/empty"
@@ -124,37 +123,4 @@ func TestRehearsalWithSymbolicLinks(t *testing.T) {
 	app.trial(script, applyPassed)
 	l.expectHostFile(root+"/media/log", "old new")
 	l.expectHostFile(root+"/private/log", "old")
-}
-
-func TestRehearsalNeedsEveryNodeUpgraded(t *testing.T) {
-	current := bin
-	bin = releasedBin(t, release060)
-	t.Cleanup(func() { bin = current })
-
-	l := startScriptLab(t, 2)
-	dir := l.siteDirectory()
-	app := l.scriptedProject("app", dir+":/data")
-	app.deploy("true")
-
-	bin = current
-	program := filepath.Join(current, "skeind")
-	l.reload("n1", program, l.programVersion(program))
-	app.expectRefusal(dir, "upgrade")
-
-	shop := l.scriptedProject("shop", "mirrored:/data")
-	shop.deploy("echo welcome >/data/index.html")
-	shop.trial("echo migrated >>/data/log", applyPassed)
-	shop.options = "isolate: false"
-	shop.expectRefusal("upgrade")
-	shop.awaitFile("log", "migrated")
-
-	l.reload("n2", program, l.programVersion(program))
-	l.await(time.Minute, "the newest stored format", func() string {
-		if got := l.try(app.applyArgs("false", "--trial", "--dry-run")...); got.code != 0 {
-			return got.err
-		}
-		return ""
-	})
-	app.trial("echo migrated >>/data/log", applyPassed)
-	l.expectHostFile(dir+"/log", "old migrated")
 }

@@ -4,15 +4,9 @@ package labtest
 
 import (
 	"fmt"
-	"os"
-	"path/filepath"
 	"strconv"
 	"strings"
 	"testing"
-
-	"github.com/google/go-cmp/cmp"
-
-	"github.com/skein-dev/skein/agent/object"
 )
 
 // instantProject has volumes on two nodes. db confirms each number once it is durable. The argument
@@ -97,33 +91,6 @@ func (l *lab) expectUndoToOneInstant() {
 func TestUndoReturnsVolumesOnTwoNodesToOneInstant(t *testing.T) {
 	l := startShellLab(t)
 	l.applyInstantProject(1)
-	l.expectUndoToOneInstant()
-}
-
-func TestUpgradeFromReleaseCutsOneInstantWithOldMirrorProcesses(t *testing.T) {
-	current := bin
-	bin = releasedBin(t, release050)
-	t.Cleanup(func() { bin = current })
-
-	l := startShellLab(t)
-	l.applyInstantProject(1)
-
-	bin = current
-	program := filepath.Join(current, "skeind")
-	for _, node := range threeNodes {
-		l.reload(node, program, l.programVersion(program))
-	}
-	l.awaitCluster()
-
-	// Until the upgrade is final, each node takes its snapshots by itself.
-	for _, node := range threeNodes {
-		l.await(mirrorTimeout, "the new format on "+node, func() string {
-			format, err := os.ReadFile(filepath.Join(l.dataDir(node), "format"))
-			l.check(err)
-			return cmp.Diff(fmt.Sprint(object.FormatNewest), strings.TrimSpace(string(format)))
-		})
-	}
-	l.expectMirrorVersion("n2", release050)
 	l.expectUndoToOneInstant()
 }
 

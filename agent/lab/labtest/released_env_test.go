@@ -7,7 +7,6 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/google/go-cmp/cmp"
 )
@@ -53,19 +52,7 @@ func TestUpgradeFromReleaseKeepsProjectWithVariables(t *testing.T) {
 	containers := pids(t, threeNodes...)
 
 	bin = current
-	program := filepath.Join(current, "skeind")
-	version := l.programVersion(program)
-	for _, node := range threeNodes {
-		l.reload(node, program, version)
-	}
-
-	// Releases are recorded only once the stored format has been raised.
-	l.await(time.Minute, "the cluster to support releases", func() string {
-		if got := l.try("rollout", "undo", "-p", "shop", "--dry-run"); !strings.Contains(got.err, "project shop has no releases") {
-			return got.out + got.err + "."
-		}
-		return ""
-	})
+	l.upgrade(release040, threeNodes...)
 
 	applyUnchanged := func(want []string, flags ...string) {
 		t.Helper()

@@ -44,10 +44,7 @@ func restoreChainOf(t *testing.T, release string, mirrored bool) {
 		}
 
 		bin = current
-		program := filepath.Join(current, "skeind")
-		for _, node := range threeNodes {
-			b.reload(node, program, b.programVersion(program))
-		}
+		b.upgrade(release, threeNodes...)
 		b.awaitCluster()
 		b.change()
 		last = b.backUp()

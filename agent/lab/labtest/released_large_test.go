@@ -6,7 +6,6 @@ import (
 	"crypto/sha256"
 	"fmt"
 	"math/rand/v2"
-	"path/filepath"
 	"strings"
 	"testing"
 )
@@ -48,9 +47,7 @@ func TestUpgradeFromReleaseKeepsLargeProject(t *testing.T) {
 	contains(l, "apply", l.show("apply", "-f", first, "-p", "atlas"), "an undo cannot return to release 1")
 
 	bin = current
-	program := filepath.Join(current, "skeind")
-	l.reload("n1", program, l.programVersion(program))
-	awaitLeaderRunsReleases(l)
+	l.upgrade(release050, "n1")
 
 	contains(l, "apply", l.show("apply", "-f", second, "-p", "atlas"), "release 2 of project atlas recorded")
 	contains(l, "the checksum after the apply", checksum(), secondSum)

@@ -36,14 +36,8 @@ func (l *lab) expectMirrorVersion(node, want string) {
 // A mirror process outlives an upgrade. The first power cut therefore fails over to a process of
 // the release, which then resyncs a process of this build. The second fails over to that process.
 func TestUpgradeFromReleaseKeepsMirroredVolume(t *testing.T) {
-	for _, release := range releasesSince(release040) {
-		t.Run(release, func(t *testing.T) { upgradeMirrorFrom(t, release) })
-	}
-}
-
-func upgradeMirrorFrom(t *testing.T, release string) {
 	current := bin
-	bin = releasedBin(t, release)
+	bin = releasedBin(t, previousRelease)
 	t.Cleanup(func() { bin = current })
 
 	s := startLab(t, 3, "--disk", "2G").openShop(redis)
@@ -80,6 +74,27 @@ func upgradeMirrorFrom(t *testing.T, release string) {
 			s.verify()
 		}
 	}
-	s.survives("failover to the release's mirror process", failOverTo(release))
+	s.survives("failover to the release's mirror process", failOverTo(previousRelease))
 	s.survives("failover to this build's mirror process", failOverTo(version))
+}
+
+// A database has every order after all nodes were stopped and started with this build, and after a failover.
+func TestUpgradeFromReleaseOpensMirroredVolume(t *testing.T) {
+	for _, release := range []string{release040, release050, release060} {
+		t.Run(release, func(t *testing.T) {
+			current := bin
+			bin = releasedBin(t, release)
+			t.Cleanup(func() { bin = current })
+			s := startLab(t, 3, "--disk", "2G").openShop(redis)
+			s.settle()
+
+			bin = current
+			s.survives("upgrade", func(string, string) { s.upgrade(release, threeNodes...) })
+			s.survives("failover", func(primary, secondary string) {
+				s.lab.lab("kill", primary)
+				s.awaitOrdersOn(secondary)
+				s.verify()
+			})
+		})
+	}
 }

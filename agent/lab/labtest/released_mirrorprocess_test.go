@@ -9,14 +9,14 @@ import (
 )
 
 // A database takes orders while its cluster is upgraded by hand, and while the mirror processes of
-// release 0.4.0 are replaced. Its volume then has snapshots, without a conversion.
+// the previous release are replaced.
 func TestUpgradeFromReleaseReplacesMirrorProcesses(t *testing.T) {
 	const (
 		command = "skein cluster upgrade --replace-mirror-processes"
 		note    = "old mirror processes still run on"
 	)
 	current := bin
-	bin = releasedBin(t, release040)
+	bin = releasedBin(t, previousRelease)
 	t.Cleanup(func() { bin = current })
 
 	s := startLab(t, 3, "--disk", "2G").openShop(redis)
@@ -28,28 +28,16 @@ func TestUpgradeFromReleaseReplacesMirrorProcesses(t *testing.T) {
 	bin = current
 	program := filepath.Join(current, "skeind")
 	version := s.programVersion(program)
-	for _, node := range threeNodes {
-		s.reload(node, program, version)
-	}
+	s.upgrade(previousRelease, threeNodes...)
 	s.settle()
 
 	s.await(mirrorTimeout, "a healthy status that names the old processes", func() string {
 		got := s.try("status")
 		text := got.out + got.err
-		for _, want := range []string{note, primary + " (v0.4.0)", secondary + " (v0.4.0)", command} {
+		for _, want := range []string{note, primary + " (" + previousRelease + ")", secondary + " (" + previousRelease + ")", command} {
 			if got.code != 0 || !strings.Contains(text, want) {
 				return text
 			}
-		}
-		return ""
-	})
-	s.await(mirrorTimeout, "a snapshot to be refused because of the old processes", func() string {
-		got := s.try("volume", "snapshot", s.claim)
-		if got.code == 0 {
-			s.Fatalf("a snapshot was taken with the old processes:\n%s", got.out)
-		}
-		if !strings.Contains(got.err, command) { // the stored format may not have been raised yet
-			return got.err
 		}
 		return ""
 	})

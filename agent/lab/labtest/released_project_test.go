@@ -86,8 +86,8 @@ func (p upgradedProject) volume() mirrored {
 	return mirrored{p.lab, claim.Name, claim.Spec.VolumeName}
 }
 
-// A release creates a thin volume, snapshots, a release history and a preview. Mirror processes
-// outlive an upgrade, so the test uses that data both before and after they are replaced.
+// A release creates a thin volume, snapshots, a release history and a preview. The mirror processes of
+// the previous release outlive the upgrade, so the test uses that data both before and after they are replaced.
 func TestUpgradeFromReleaseKeepsSnapshotsAndPreviews(t *testing.T) {
 	for _, release := range releasesSince(release050) {
 		t.Run(release, func(t *testing.T) { upgradeProjectFrom(t, release) })
@@ -132,9 +132,7 @@ func upgradeProjectFrom(t *testing.T, release string) {
 	program := filepath.Join(current, "skeind")
 	version := l.programVersion(program)
 	l.step("upgrade", func() {
-		for _, node := range threeNodes {
-			l.reload(node, program, version)
-		}
+		rebooted := l.upgrade(release, threeNodes...)
 		l.awaitCluster()
 
 		var namespace corev1.Namespace
@@ -149,7 +147,7 @@ func upgradeProjectFrom(t *testing.T, release string) {
 				l.Errorf("an unchanged apply has recorded a release:\n%s", out)
 			}
 		}
-		if diff := cmp.Diff(containers, pids(l.T, threeNodes...)); diff != "" {
+		if diff := cmp.Diff(containers, pids(l.T, threeNodes...)); diff != "" && !rebooted {
 			l.Errorf("processes in containers (-before +after):\n%s", diff)
 		}
 		shop.expect("web-3 " + atUpgrade)
@@ -160,8 +158,10 @@ func upgradeProjectFrom(t *testing.T, release string) {
 		l.expectMirrorVersion(primary, want)
 		l.expectMirrorVersion(secondary, want)
 	}
-	l.step("with the release's mirror processes", func() {
-		expectMirrorVersions(release)
+	l.step("after the upgrade", func() {
+		if release == previousRelease {
+			expectMirrorVersions(release)
+		}
 		shop.expectSnapshot("monday", onMonday)
 		shop.run(revertArgs("data", "monday")...)
 		shop.expect("web-3 " + onMonday)

@@ -23,16 +23,10 @@ const (
 // minute. Every mix of versions must therefore create all three backups. The claims are mirrored,
 // and their mirror processes remain those of the release.
 func TestUpgradeFromReleaseMissesNoScheduledBackup(t *testing.T) {
-	for _, release := range releasesSince(release040) {
-		t.Run(release, func(t *testing.T) { upgradeSchedulesFrom(t, release) })
-	}
-}
-
-func upgradeSchedulesFrom(t *testing.T, release string) {
 	const everyMinute = "* * * * *"
 	bucket, localURL := newMemoryBucket(t)
 	current := bin
-	bin = releasedBin(t, release)
+	bin = releasedBin(t, previousRelease)
 	t.Cleanup(func() { bin = current })
 
 	b := startBackupLab(t, "storageClassName: mirrored,")

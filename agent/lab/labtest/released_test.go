@@ -28,7 +28,7 @@ const (
 	release070 = "1640d22f"
 )
 
-// releases are the commits from which a cluster can be upgraded, oldest first.
+// releases are the commits whose data this build opens, oldest first.
 var releases = []string{release010, release020, release030, release040, release050, release060, release070}
 
 // atLeast reports whether release is first or a later release.
@@ -198,11 +198,13 @@ func upgradeFrom(t *testing.T, release string) {
 	}
 	containers := pids(t, "n1", "n2", "n3")
 	restarts := l.restarts()
-	stop := l.keepWriting()
 	bin = current
-	next := strings.Fields(l.do(l.command("skeind", "--version")).out)[2]
-	for _, node := range []string{"n3", "n1", "n2"} {
-		l.reload(node, filepath.Join(current, "skeind"), next)
+	if release == previousRelease {
+		stop := l.keepWriting()
+		l.upgrade(release, "n3", "n1", "n2")
+		l.checkWrites(stop())
+	} else {
+		l.upgrade(release, threeNodes...)
 	}
 	got := l.tryApply(typicalWorkload)
 	for line := range strings.Lines(got.out) {
@@ -213,7 +215,6 @@ func upgradeFrom(t *testing.T, release string) {
 	if got.code != 0 || got.out == "" {
 		t.Errorf("reapply the manifest: exit code %d\n%s%s", got.code, got.out, got.err)
 	}
-	l.checkWrites(stop())
 	checkRemovedFields(l)
 	checkKubectlWrites(l)
 	checkApplications()
