@@ -35,8 +35,7 @@ type DesiredRevision struct {
 
 // DesiredRevisionOf computes a Deployment's desired revision from its template and the ConfigMaps
 // and Secrets that the template references. get looks up rows, and hash hashes their content; see
-// [ContentHash]. While the cluster's stored format is below FormatRollouts, only the template
-// counts.
+// [ContentHash].
 func DesiredRevisionOf(d *appsv1.Deployment, get func(state.Key) (*state.Row, bool), hash func(*state.Row) (string, error)) DesiredRevision {
 	var w DesiredRevision
 	for _, key := range ConfigKeys(d) {

@@ -14,7 +14,7 @@ import (
 
 // AnnotationImages maps container names to the image digests that a Revision's first Pod ran,
 // because a tag may later point to another image. The annotation is set on the Revision and on its
-// later Pods. Older builds preserve the annotation but resolve the tag.
+// later Pods.
 const AnnotationImages = annotationPrefix + "images"
 
 // Pins parses AnnotationImages, dropping values that are not digests.

@@ -48,13 +48,13 @@ func incomplete(k *Kind) []string {
 			if f.Name == "KubernetesColumns" { // derived, like Columns
 				continue
 			}
-			if f.Name == "Since" || f.Name == "Inherit" || f.Name == "Preview" || f.Name == "DeepCopy" { // optional
+			if f.Name == "Inherit" || f.Name == "Preview" || f.Name == "DeepCopy" { // optional
 				continue
 			}
 			if f.IsExported() && v.Field(i).IsNil() != slices.Contains(without, f.Name) {
 				out = append(out, f.Name)
 			}
-		case reflect.Uint8, reflect.Uint32:
+		case reflect.Uint8:
 			if v.Field(i).IsZero() {
 				out = append(out, f.Name)
 			}

@@ -25,11 +25,8 @@ import (
 // manifests never conflict with each other.
 const ManagerApply = "skein"
 
-// AnnotationAppliedBy names the user and the command that last applied a manifest. It is stored from
-// FormatAppliedBy on.
-const (
-	AnnotationAppliedBy = "skein.dev/applied-by"
-)
+// AnnotationAppliedBy names the user and the command that last applied a manifest.
+const AnnotationAppliedBy = "skein.dev/applied-by"
 
 // LastChanged returns who last modified an object, and when. It returns zero values if that is
 // unknown.

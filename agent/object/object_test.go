@@ -124,7 +124,7 @@ func TestIndexStrings(t *testing.T) {
 		"Deployment":  {&appsv1.Deployment{ObjectMeta: meta}, []string{hinted, "owner=rev-uid", "ref=not-a-controller", "label:a=", "label:b=2"}},
 		"Image":       {&Image{ObjectMeta: bare, Spec: ImageSpec{Digest: "sha256:0"}}, []string{"digest=sha256:0", "label:a=b"}},
 		"Event":       {&corev1.Event{ObjectMeta: meta, InvolvedObject: corev1.ObjectReference{UID: "pod"}}, []string{"about=pod", "owner=rev-uid", "ref=not-a-controller"}},
-		"Node":        {&corev1.Node{ObjectMeta: bare}, []string{hinted}},
+		"Node":        {&corev1.Node{ObjectMeta: bare}, nil},
 	}
 	for name, tt := range tests {
 		t.Run(name, func(t *testing.T) {

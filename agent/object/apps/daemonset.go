@@ -57,7 +57,7 @@ func defaultDaemonSet(d *appsv1.DaemonSet) {
 		u.Type = appsv1.RollingUpdateDaemonSetStrategyType
 	}
 	if u.Type == appsv1.OnDeleteDaemonSetStrategyType {
-		u.RollingUpdate = nil // unused, and older leaders reject updates to an object that sets both
+		u.RollingUpdate = nil // unused
 	}
 	if u.Type == appsv1.RollingUpdateDaemonSetStrategyType {
 		if u.RollingUpdate == nil {

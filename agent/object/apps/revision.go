@@ -78,7 +78,7 @@ type RevisionSpec struct {
 	// created.
 	Config []RevisionConfig `json:"config,omitempty"`
 	// Deployment holds the settings that the Deployment had when it last requested the revision. It
-	// is nil for other workloads, and before [FormatRevisionDeployment].
+	// is nil for other workloads.
 	Deployment *RevisionDeployment `json:"deployment,omitempty"`
 }
 

@@ -51,8 +51,7 @@ type TokenSpec struct {
 	Used        int32        `json:"used,omitempty"`    // number of joins so far
 	Description string       `json:"description,omitempty"`
 
-	// Namespace, if set, is the only namespace in which the role applies. It needs stored format 12,
-	// because older builds would apply the role everywhere.
+	// Namespace, if set, is the only namespace in which the role applies.
 	Namespace    string `json:"namespace,omitempty"`
 	NamespaceUID string `json:"namespaceUID,omitempty"` // a later namespace of the same name is not covered
 }

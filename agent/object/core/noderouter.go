@@ -3,8 +3,7 @@ package core
 import corev1 "k8s.io/api/core/v1"
 
 // NodeRouterReady reports whether the HTTP router serves on a node. The condition is absent while
-// the cluster has no Sites. Older builds treat any unknown condition that is True as a problem, but
-// a cluster that has Sites cannot contain such builds.
+// the cluster has no Sites.
 const NodeRouterReady corev1.NodeConditionType = "RouterReady"
 
 // Reasons for the condition NodeRouterReady.

@@ -6,8 +6,7 @@ import corev1 "k8s.io/api/core/v1"
 // host. The condition's type names the feature, and the condition is absent if the host has the
 // feature.
 //
-// The condition's status is False, as for a failing Ready condition, because older builds keep Pods
-// off a node that has any unknown condition with the status True.
+// The condition's status is False, as for a failing Ready condition.
 const ReasonPrerequisiteMissing = "PrerequisiteMissing"
 
 // NodeMemoryCgroup is False on a node that cannot enforce memory limits.

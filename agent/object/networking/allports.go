@@ -13,7 +13,7 @@ import (
 	"github.com/skein-dev/skein/agent/object/schema"
 )
 
-// Annotations of the Service of a Compose service. They need podspec.FormatComposeNetworks.
+// Annotations of the Service of a Compose service.
 const (
 	// AnnotationAllPorts, if "true", makes the cluster IP forward every port and protocol.
 	AnnotationAllPorts = "skein.dev/all-ports"
@@ -91,7 +91,7 @@ func validateAllPorts(p *schema.Problems, s *corev1.Service) {
 	}
 }
 
-// KeepAllPorts preserves the cluster IP of a Compose service when an older CLI or snapshot writes
+// KeepAllPorts preserves the cluster IP of a Compose service when the restore of an old snapshot writes
 // the Service as headless. Running programs may have cached that address.
 func KeepAllPorts(next, old *corev1.Service) {
 	if AllPorts(old) && Headless(next) && len(next.Spec.Ports) == 0 && next.Labels[labelPartOf] == next.Namespace {

@@ -167,7 +167,6 @@ type ResolvedNetworkPolicySpec struct {
 	// Isolated has an entry for each Pod whose ingress is restricted, keyed by the Pod's address.
 	// The entry holds the Pod's named ports that are referenced by rules that admit the router.
 	// Like ResolvedRule.Router, the field is set only while an Ingress in the namespace has rules.
-	// Such Ingresses require stored format 12.
 	Isolated map[string]map[string]int32 `json:"isolated,omitempty"`
 	// Limit makes Egress an upper bound for the other policies, instead of an addition to them.
 	Limit bool `json:"limit,omitempty"`

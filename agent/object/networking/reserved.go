@@ -6,8 +6,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 )
 
-// Types of Node addresses that describe the node's networks. Both are in CIDR notation, because
-// older builds treat any plain address in the list as an address of the node.
+// Types of Node addresses that describe the node's networks. Both are in CIDR notation.
 const (
 	AddressSubnet  corev1.NodeAddressType = "skein.dev/Subnet"  // an interface address: 192.0.2.1/24
 	AddressGateway corev1.NodeAddressType = "skein.dev/Gateway" // a router: 192.0.2.254/32

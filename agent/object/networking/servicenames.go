@@ -11,7 +11,7 @@ import (
 )
 
 // AnnotationNames holds a Service's DNS aliases, separated by commas. Unlike the Service's own
-// name, they may contain underscores and dots, as Compose names do. It requires FormatImageFiles.
+// name, they may contain underscores and dots, as Compose names do.
 const AnnotationNames = "skein.dev/names"
 
 // maxNames is the maximum number of aliases per Service.

@@ -8,7 +8,7 @@ import (
 )
 
 // Ignored holds the fields of a Pod template that have no effect on its Pods, and that releases
-// before FormatIgnored dropped. An unchanged file therefore adds them to a template that such a
+// before 0.4.0 dropped. An unchanged file therefore adds them to a template that such a
 // release stored. They are not part of the template's hash, and they are never immutable.
 type Ignored struct {
 	Meta             metav1.ObjectMeta

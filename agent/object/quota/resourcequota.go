@@ -127,8 +127,8 @@ const (
 	noHugePages      = "no node has huge pages"
 )
 
-// defaultQuota renames a limit on ReplicationControllers to the key that older leaders also
-// enforce.
+// defaultQuota renames a limit on ReplicationControllers to the key under which it is
+// stored.
 func defaultQuota(q *corev1.ResourceQuota) {
 	hard, ok := q.Spec.Hard[corev1.ResourceReplicationControllers]
 	if other, both := q.Spec.Hard[countControllers]; ok && (!both || other.Equal(hard)) {
@@ -138,8 +138,7 @@ func defaultQuota(q *corev1.ResourceQuota) {
 }
 
 // DropHugePageLimits removes the limits on huge pages from a manifest's quota and returns a warning
-// for each. These limits are not stored, because older leaders reject updates to a quota that has
-// them.
+// for each.
 func DropHugePageLimits(q *corev1.ResourceQuota) (warnings []schema.Problem) {
 	for _, name := range drop(q, isUnavailable) {
 		warnings = append(warnings, schema.Problem{Path: schema.Keyed("spec.hard", string(name)), Msg: "is ignored: " + noHugePages})

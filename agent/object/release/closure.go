@@ -56,7 +56,6 @@ func IsService(namespace string, template *metav1.ObjectMeta) bool {
 // ClosureKind describes Closures.
 func ClosureKind() *kind.Kind {
 	k := internalKind(KindClosure, "")
-	k.Since = RunFormat
 	k.Without = kind.WithoutParts
 	return kind.New(k, kind.Parts[Closure]{})
 }

@@ -6,8 +6,6 @@ import (
 )
 
 const (
-	// HoldFormat is the stored format from which all nodes honor a Hold and AnnotationHeld.
-	HoldFormat = 16
 	// IndexHeld is the index string of the Histories with a Hold.
 	IndexHeld = "held"
 	// AnnotationHeld marks a Pod that a recovery has found in the state of a held project. Its node may have

@@ -21,10 +21,6 @@ const (
 	// KindHistory and KindContent are the names of the kinds.
 	KindHistory = "ReleaseHistory"
 	KindContent = "ReleaseContent"
-	// Format is the stored format that introduced them.
-	Format = 14
-	// RunFormat is the stored format from which the leader runs releases.
-	RunFormat = 15
 
 	// ProjectHistory is the name of the History of a namespace's Compose project.
 	ProjectHistory   = "project"
@@ -415,7 +411,7 @@ func ContentIndex(history string) string { return "history=" + history }
 func internalKind(name, plural string) kind.Kind {
 	without := slices.DeleteFunc(strings.Fields(kind.WithoutParts), func(part string) bool { return part == "Index" })
 	return kind.Kind{
-		Name: name, APIVersion: kind.Group, Plural: plural, Namespaced: true, Internal: true, Since: Format, NoLabelIndex: true,
+		Name: name, APIVersion: kind.Group, Plural: plural, Namespaced: true, Internal: true, NoLabelIndex: true,
 		Restore: kind.RestoreNever, Deletion: kind.DeleteRefused, Writer: kind.RoleNone, Awaits: kind.No, OnDrain: kind.DrainNothing,
 		Without: strings.Join(without, " "),
 	}

@@ -10,13 +10,6 @@ import (
 // IndexTrial is the index string of the Histories whose Trial is active.
 const IndexTrial = "trial"
 
-// KillFormat is the stored format from which all nodes report the containers that they kill.
-const KillFormat = 16
-
-// RehearsalFormat is the stored format from which all nodes support overlays, StageOutgoing and second
-// runs, and report the activity and the pages of a project.
-const RehearsalFormat = 16
-
 // Defaults of a Trial.
 const (
 	DefaultSettle   = 15 * time.Second

@@ -136,7 +136,6 @@ type DigestChange struct {
 // UpdatesKind describes Updates.
 func UpdatesKind() *kind.Kind {
 	k := internalKind(KindUpdates, "projectupdates")
-	k.Since = RunFormat
 	k.Without = kind.WithoutParts
 	return kind.New(k, kind.Parts[Updates]{})
 }

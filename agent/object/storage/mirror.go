@@ -57,7 +57,7 @@ type MirrorState struct {
 	// Unreserved is true while the copies occupy only the space of their data: from the deletion of
 	// the claim until a new one exists and every member has room. No Pod starts in that time.
 	Unreserved bool `json:"unreserved,omitempty"`
-	// Limited is the default of IsLimited. It is false for a volume from before FormatRoom.
+	// Limited is the default of IsLimited. It is false for a volume from before release 0.6.0.
 	Limited bool `json:"limited,omitempty"`
 	// NoRoom is why a volume with a claim is still Unreserved.
 	NoRoom string `json:"noRoom,omitempty"`
@@ -144,7 +144,7 @@ type NodeMirror struct {
 	// ForcedEpoch is that of the volume's MirrorState.
 	ForcedEpoch uint64 `json:"forcedEpoch,omitempty"`
 	// KeepOverwritten makes a mirror take a snapshot before a scrub overwrites its data, and
-	// SafeResync before a resync does. Both are false before FormatSnapshots.
+	// SafeResync before a resync does.
 	KeepOverwritten bool `json:"keepOverwritten,omitempty"`
 	SafeResync      bool `json:"safeResync,omitempty"`
 

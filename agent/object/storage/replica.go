@@ -27,8 +27,7 @@ const (
 )
 
 // AnnotationShared is "true" on a claim that the replicas of a workload are meant to write to at
-// the same time. It only turns warnings off, so it must not depend on the stored format. The key
-// therefore lacks the skein.dev prefix, under which older builds reject unknown annotations.
+// the same time. It only turns warnings off.
 const AnnotationShared = "volume.skein.dev/shared"
 
 // SharedOnPurpose reports whether the user has declared that several Pods may write to a claim.

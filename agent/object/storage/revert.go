@@ -29,7 +29,7 @@ type Revert struct {
 	Fallback string `json:"fallback,omitempty"`
 	// Required is true if the volume is unusable until it has been reverted.
 	Required bool `json:"required,omitempty"`
-	// Discard is true if the user has chosen not to keep the newer data. It needs stored format 15.
+	// Discard is true if the user has chosen not to keep the newer data.
 	Discard bool `json:"discard,omitempty"`
 	// EndsTrial is true if the revert removes only the writes of a trial. The data then has the effects
 	// of all earlier Jobs, so it does not count as replaced.

@@ -91,8 +91,7 @@ const AnnotationKeptFor = "skein.dev/kept-for"
 const AnnotationVolumeClaim = "skein.dev/claim"
 
 // AnnotationNamespaceSettings is set on the PersistentVolumes of a deleted namespace. Its value is
-// the namespace's settings in JSON, and "skein volume undelete" reads it. The key does not use the
-// skein.dev prefix because older builds reject unknown annotations with that prefix.
+// the namespace's settings in JSON, and "skein volume undelete" reads it.
 const AnnotationNamespaceSettings = "volume.skein.dev/namespace"
 
 // KeptFor returns the recorded time for which a released volume has been retained.

@@ -5,7 +5,7 @@ package backupsource
 import "errors"
 
 // Replica, as the name of the data in a BackupSource, selects the callee's replica of the volume.
-// Quarantined data never has this name, so older agents refuse the request.
+// Quarantined data never has this name.
 const Replica = ".replica"
 
 // ErrNoRoom means that the volume's node cannot take a snapshot. Nothing has been written, so the

@@ -10,9 +10,6 @@ import (
 	"strings"
 )
 
-// Format is the stored format that introduces the discovery socket.
-const Format = 16
-
 // The annotations of a Namespace that form the grant. Only an administrator can change them.
 const (
 	// AnnotationGrant lets the namespace's Pods mount the socket, which lists their own project.

@@ -1,6 +1,6 @@
 // Package mountopts defines annotations that give a Compose service Docker's volume behavior where
 // the Kubernetes API has no field for it. The Compose converter writes the annotations, and the
-// leader and the nodes read them. Builds that support only stored format 11 or older ignore them.
+// leader and the nodes read them.
 package mountopts
 
 import (
