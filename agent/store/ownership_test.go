@@ -14,6 +14,7 @@ import (
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/apimachinery/pkg/util/managedfields"
 
+	"github.com/skein-dev/skein/agent/cluster/migrate"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/manifest"
 	"github.com/skein-dev/skein/agent/object/ownership"
@@ -176,6 +177,9 @@ func TestReleasedManagersAreConverted(t *testing.T) {
 		releasedEntry("Apply", "carl (skein apply)", 8*time.Hour, `{"f:spec":{"f:template":{"f:spec":{"f:containers":{"k:{\"name\":\"web\"}":{"f:image":{},"f:env":{"k:{\"name\":\"A\"}":{"f:name":{},"f:value":{}}}}}}}}}`),
 		releasedEntry("Update", "ben (skein patch)", 7*time.Hour, `{"f:spec":{"f:template":{"f:spec":{"f:nodeSelector":{"f:disk":{}}}}}}`),
 		releasedEntry("Update", "ben (skein patch)", 6*time.Hour, `{"f:spec":{"f:replicas":{}},"f:metadata":{"f:labels":{"f:tier":{}}}}`),
+	}
+	if err := migrate.Objects([]object.Object{d}); err != nil {
+		t.Fatal(err)
 	}
 	o.put(d)
 
