@@ -9,7 +9,7 @@ import (
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
-// fakeBackupSchedules serves backup schedules in the modes "schedules" and "schedules-0.4.0".
+// fakeBackupSchedules serves backup schedules in the mode "schedules".
 type fakeBackupSchedules struct{ fakeClusterBackups }
 
 func (f fakeBackupSchedules) GetBackupSecret(ctx context.Context, req *skeinv1.GetBackupSecretRequest) (*skeinv1.GetBackupSecretResponse, error) {
@@ -41,11 +41,7 @@ func (f fakeBackupSchedules) ListBackupSchedules(ctx context.Context, req *skein
 	schedule := func(name string) *skeinv1.BackupScheduleInfo {
 		return &skeinv1.BackupScheduleInfo{Name: name, Destination: "s3://bucket/" + name, Schedule: "@hourly", KeepSeconds: day, LastBackup: "b1"}
 	}
-	switch f.fake.currentMode() {
-	case "schedules-0.4.0":
-		return &skeinv1.ListBackupSchedulesResponse{Schedules: []*skeinv1.BackupScheduleInfo{schedule("nightly")}}, nil
-	case "schedules":
-	default:
+	if f.fake.currentMode() != "schedules" {
 		return f.fakeClusterBackups.ListBackupSchedules(ctx, req)
 	}
 

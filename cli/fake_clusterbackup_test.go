@@ -39,7 +39,7 @@ func (f fakeClusterBackups) ExportCluster(_ context.Context, _ *skeinv1.ExportCl
 }
 
 // RestoreCluster restores one Deployment. In "pinned" mode the Deployment is pinned to a missing
-// node. Except in the modes "current" and "reads-origin", it answers like release 0.3.0.
+// node. The modes "current" and "reads-origin" add further results.
 func (f fakeClusterBackups) RestoreCluster(_ context.Context, stream skeinv1connect.ClusterBackupServiceRestoreClusterServerStream) (*skeinv1.RestoreClusterResponse, error) {
 	first, err := stream.Receive()
 	for err == nil {

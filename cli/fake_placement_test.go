@@ -22,9 +22,6 @@ func inShop(kind, name string) *skeinv1.ObjectRef {
 }
 
 func (p *fakePlacement) PredictFailover(_ context.Context, req *skeinv1.PredictFailoverRequest) (*skeinv1.PredictFailoverResponse, error) {
-	if p.fake.currentMode() == "released" {
-		return nil, connect.Errorf(connect.CodeUnimplemented, "unknown procedure")
-	}
 	quorum := &skeinv1.QuorumFailover{Kept: true, Summary: "2 of 3 voters remain"}
 	web := &skeinv1.WorkloadFailover{Object: inShop("deployment", "web"), Outcome: "continues", Summary: "2 other Pods keep running; 1 Pod moves to n3"}
 	safe := &skeinv1.NodeFailover{Node: "n1", Quorum: quorum, Workloads: []*skeinv1.WorkloadFailover{web}}
@@ -45,8 +42,6 @@ func (p *fakePlacement) PredictFailover(_ context.Context, req *skeinv1.PredictF
 
 func (p *fakePlacement) CheckSurvival(ctx context.Context, _ *skeinv1.CheckSurvivalRequest) (*skeinv1.CheckSurvivalResponse, error) {
 	switch p.fake.currentMode() {
-	case "released":
-		return nil, connect.Errorf(connect.CodeUnimplemented, "unknown procedure")
 	case "survival-denied":
 		return nil, apiError(connect.CodePermissionDenied, clierr.ExitForbidden, "", "permission denied")
 	case "survival-fails":
@@ -68,8 +63,6 @@ func (p *fakePlacement) Rebalance(_ context.Context, req *skeinv1.RebalanceReque
 		return stream.Send(&skeinv1.RebalanceResponse{Workload: inShop("deployment", "web"), Pod: "web-1", From: "n1", To: "n3", State: state, Reason: reason})
 	}
 	switch mode := p.fake.currentMode(); {
-	case mode == "released":
-		return connect.Errorf(connect.CodeUnimplemented, "unknown procedure")
 	case req.GetDryRun():
 		return send("planned", "")
 	case req.GetNamespace() != "":

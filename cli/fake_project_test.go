@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"context"
 	"encoding/json"
 	"regexp"
 	"strconv"
@@ -8,6 +9,7 @@ import (
 
 	"github.com/skein-dev/skein/cli/compose"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
+	"github.com/skein-dev/skein/proto/skein/v1/skeinv1connect"
 )
 
 var projectFile = regexp.MustCompile(regexp.QuoteMeta(compose.FileAnnotation) + `: (.*)`)
@@ -27,7 +29,7 @@ func (f *fake) recordProject(manifest string) {
 // applied: service "old" was removed, and service "web" no longer mounts anything. In "replaced"
 // mode, each list has another Pod of "web". In "shared" mode, "sidecar" runs in the Pod of "vpn".
 func (f *fake) projectObjects(kind string) string {
-	if kind == "job" && f.currentMode() == "releases-run-job" {
+	if kind == "job" && f.currentMode() == "releases-job" {
 		return `{"kind":"List","items":[{"kind":"Job","metadata":{"name":"seed-1a2b","labels":{"app":"seed"}}}]}`
 	}
 
@@ -71,4 +73,17 @@ func (f *fake) pruned(selector string) []*skeinv1.Applied {
 		all = append(all, &skeinv1.Applied{Object: &skeinv1.ObjectRef{Kind: kind, Namespace: "ports", Name: name}, Action: "pruned"})
 	}
 	return all
+}
+
+// fakeDockerProjects has no project from Docker.
+type fakeDockerProjects struct {
+	skeinv1connect.UnimplementedDockerProjectServiceHandler
+}
+
+func (fakeDockerProjects) ListDockerProjects(context.Context, *skeinv1.ListDockerProjectsRequest) (*skeinv1.ListDockerProjectsResponse, error) {
+	return &skeinv1.ListDockerProjectsResponse{}, nil
+}
+
+func (fakeDockerProjects) DeleteDockerProject(context.Context, *skeinv1.DeleteDockerProjectRequest) (*skeinv1.DeleteDockerProjectResponse, error) {
+	return &skeinv1.DeleteDockerProjectResponse{}, nil
 }

@@ -3,19 +3,20 @@ package cli
 import (
 	"context"
 
+	"connectrpc.com/connect/v2"
+
+	"github.com/skein-dev/skein/cli/internal/clierr"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 	"github.com/skein-dev/skein/proto/skein/v1/skeinv1connect"
 )
 
-// fakeCopies supports copies in the modes that have releases.
 type fakeCopies struct {
 	skeinv1connect.UnimplementedProjectCopyServiceHandler
-	fake *fake
 }
 
-func (f fakeCopies) SetProjectCopy(ctx context.Context, req *skeinv1.SetProjectCopyRequest) (*skeinv1.SetProjectCopyResponse, error) {
-	if !f.fake.hasReleases() {
-		return f.UnimplementedProjectCopyServiceHandler.SetProjectCopy(ctx, req)
+func (fakeCopies) SetProjectCopy(_ context.Context, req *skeinv1.SetProjectCopyRequest) (*skeinv1.SetProjectCopyResponse, error) {
+	if req.GetProject() == req.GetSource() {
+		return nil, apiError(connect.CodeInvalidArgument, clierr.ExitFailed, "", "a project cannot be its own preview")
 	}
 
 	allowEgress := req.GetProject() == "pr-open"

@@ -8,51 +8,60 @@ import (
 	"connectrpc.com/connect/v2"
 
 	"github.com/skein-dev/skein/cli/internal/clierr"
+	"github.com/skein-dev/skein/cli/internal/resource"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 	"github.com/skein-dev/skein/proto/skein/v1/skeinv1connect"
 )
 
-// hasReleases reports whether the server supports releases. In other modes, it is an older one.
-func (f *fake) hasReleases() bool { return strings.HasPrefix(f.currentMode(), "releases") }
-
-// runsReleases reports whether the server accepts SubmitRelease.
-func (f *fake) runsReleases() bool { return strings.HasPrefix(f.currentMode(), "releases-run") }
-
-// SubmitRelease refuses the first three submissions. Its plans have only the removals.
-func (f *fake) SubmitRelease(_ context.Context, req *skeinv1.SubmitReleaseRequest) (*skeinv1.SubmitReleaseResponse, error) {
-	if !req.GetApply().GetDryRun() && f.count("submit") < 3 {
+// SubmitRelease has the results of Apply, and leaves no release to watch. Its plans have only the removals.
+// In mode "releases-busy", it refuses the first three submissions.
+func (f *fake) SubmitRelease(ctx context.Context, req *skeinv1.SubmitReleaseRequest) (*skeinv1.SubmitReleaseResponse, error) {
+	dryRun := req.GetApply().GetDryRun()
+	switch mode := f.currentMode(); {
+	case mode == "releases-busy" && !dryRun && f.count("submit") < 3:
 		return &skeinv1.SubmitReleaseResponse{HeldBy: "a snapshot", HeldHint: "check the volumes"}, nil
+	case mode == "previous-held" && dryRun:
+		return &skeinv1.SubmitReleaseResponse{Plan: &skeinv1.ReleasePlan{}}, nil
+	case req.GetOneOff() && dryRun:
+		return &skeinv1.SubmitReleaseResponse{}, nil
 	}
 
-	plan := &skeinv1.ReleasePlan{}
+	applied, err := f.Apply(ctx, req.GetApply())
+	if err != nil {
+		return nil, err
+	}
+
+	removal := "deleted"
+	if req.GetPrune() {
+		removal = "pruned"
+	}
+	resp := &skeinv1.SubmitReleaseResponse{Applied: applied.GetApplied(), Warnings: applied.GetWarnings(), Plan: &skeinv1.ReleasePlan{}}
 	for _, ref := range req.GetRemove() {
-		plan.Removes = append(plan.Removes, ref.GetName())
+		ref.Kind = resource.LookupKind(ref.GetKind()).Names[0]
+		resp.Plan.Removes = append(resp.Plan.Removes, ref.GetName())
+		resp.Applied = append(resp.Applied, &skeinv1.Applied{Object: ref, Action: removal})
 	}
-	return &skeinv1.SubmitReleaseResponse{Plan: plan}, nil
+	return resp, nil
 }
 
-func (f *fake) RecordRelease(ctx context.Context, req *skeinv1.RecordReleaseRequest) (*skeinv1.RecordReleaseResponse, error) {
-	switch {
-	case !f.hasReleases():
-		return f.UnimplementedRolloutServiceHandler.RecordRelease(ctx, req)
-	case f.runsReleases():
-		return &skeinv1.RecordReleaseResponse{RunsReleases: true}, nil
-	case f.currentMode() == "releases-held", f.count("hold") == 0:
+func (f *fake) RecordRelease(context.Context, *skeinv1.RecordReleaseRequest) (*skeinv1.RecordReleaseResponse, error) {
+	mode := f.currentMode()
+	if mode == "releases-held" || mode == "releases" && f.count("hold") == 0 {
 		return &skeinv1.RecordReleaseResponse{HeldBy: "release 2 by ben"}, nil
-	case req.GetStep() == skeinv1.ReleaseStep_RELEASE_STEP_BEGIN && f.count("begin") == 0:
-		return &skeinv1.RecordReleaseResponse{Number: 3, Pending: true}, nil
-	case req.GetStep() == skeinv1.ReleaseStep_RELEASE_STEP_BEGIN:
-		return &skeinv1.RecordReleaseResponse{Number: 3, Warnings: []string{"cannot take a snapshot of persistentvolumeclaim/data"}}, nil
-	case req.GetOutcome() == skeinv1.ReleaseOutcome_RELEASE_OUTCOME_FAILED:
-		return &skeinv1.RecordReleaseResponse{Number: 3, DataWarning: "the data was not rolled back", DataHint: `run "skein rollout undo --data -n shop"`}, nil
 	}
-	return &skeinv1.RecordReleaseResponse{Number: 3}, nil
+	return &skeinv1.RecordReleaseResponse{}, nil
 }
 
-func (f *fake) ListReleases(ctx context.Context, req *skeinv1.ListReleasesRequest) (*skeinv1.ListReleasesResponse, error) {
-	if !f.hasReleases() {
-		return f.UnimplementedRolloutServiceHandler.ListReleases(ctx, req)
-	}
+// WatchRelease reports a release that has succeeded.
+func (f *fake) WatchRelease(_ context.Context, req *skeinv1.WatchReleaseRequest, stream skeinv1connect.RolloutServiceWatchReleaseServerStream) error {
+	return stream.Send(&skeinv1.ReleaseProgress{Id: req.GetId(), Outcome: "succeeded", Written: true, Done: true})
+}
+
+func (f *fake) CancelRelease(context.Context, *skeinv1.CancelReleaseRequest) (*skeinv1.CancelReleaseResponse, error) {
+	return &skeinv1.CancelReleaseResponse{}, nil
+}
+
+func (f *fake) ListReleases(context.Context, *skeinv1.ListReleasesRequest) (*skeinv1.ListReleasesResponse, error) {
 	images := func(digit string) []*skeinv1.ReleaseImage {
 		return []*skeinv1.ReleaseImage{{Service: "db", Reference: "db:1"}, {Service: "web", Reference: "web:1", Digest: "sha256:" + strings.Repeat(digit, 64)}}
 	}
@@ -66,11 +75,8 @@ func (f *fake) ListReleases(ctx context.Context, req *skeinv1.ListReleasesReques
 	}}, nil
 }
 
-func (f *fake) UndoRelease(ctx context.Context, req *skeinv1.UndoReleaseRequest) (*skeinv1.UndoPlan, error) {
-	switch {
-	case !f.hasReleases():
-		return f.UnimplementedRolloutServiceHandler.UndoRelease(ctx, req)
-	case req.GetTo() == 9:
+func (f *fake) UndoRelease(_ context.Context, req *skeinv1.UndoReleaseRequest) (*skeinv1.UndoPlan, error) {
+	if req.GetTo() == 9 {
 		return nil, apiError(connect.CodeFailedPrecondition, clierr.ExitFailed, "", "the snapshot has expired; nothing was changed")
 	}
 

@@ -43,9 +43,6 @@ func (f *fake) getSiteObject(kind string, req *skeinv1.GetRequest) (*skeinv1.Get
 // it reports taken.localhost for the Ingress "rival", and otherwise a wildcard host, because the CLI
 // does not probe wildcards.
 func (f *fake) CheckSites(_ context.Context, req *skeinv1.CheckSitesRequest) (*skeinv1.CheckSitesResponse, error) {
-	if f.currentMode() == "released" {
-		return nil, connect.Errorf(connect.CodeUnimplemented, "unknown procedure")
-	}
 	hosts := req.GetHosts()
 	if len(hosts) == 0 {
 		hosts = []string{"*.localhost"}

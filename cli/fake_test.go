@@ -11,6 +11,7 @@ import (
 	"net/http"
 	"regexp"
 	"slices"
+	"strconv"
 	"strings"
 	"sync"
 	"time"
@@ -22,6 +23,7 @@ import (
 
 	"github.com/skein-dev/skein/cli/internal/clierr"
 	"github.com/skein-dev/skein/cli/internal/resource"
+	"github.com/skein-dev/skein/internal/protocol/compat"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 	"github.com/skein-dev/skein/proto/skein/v1/skeinv1connect"
 )
@@ -81,6 +83,12 @@ func (f *fake) intercept(next connect.ServerFunc) connect.ServerFunc {
 	return func(ctx context.Context, spec connect.Spec, stream connect.ServerStream) error {
 		name := spec.Procedure[strings.LastIndex(spec.Procedure, "/")+1:]
 		f.calls <- name
+		if info, ok := connect.CallInfoForServerContext(ctx); ok && f.isCurrent() {
+			info.ResponseHeader().Set(compat.Header, strconv.Itoa(compat.Format))
+		}
+		if name == "Version" && slices.Contains([]string{"denied", "commands"}, f.currentMode()) { // it needs no permission
+			return next(ctx, spec, recordingStream{stream, f, name})
+		}
 		switch f.currentMode() {
 		case "denied":
 			return apiError(connect.CodePermissionDenied, 0, "", "permission denied for anna: the edit role is required")
@@ -102,6 +110,12 @@ func (f *fake) intercept(next connect.ServerFunc) connect.ServerFunc {
 		}
 		return next(ctx, spec, recordingStream{stream, f, name})
 	}
+}
+
+// isCurrent reports whether the server is of this release. In mode "old", it is of 0.6.0, and in the modes
+// that start with "previous", of 0.7.0.
+func (f *fake) isCurrent() bool {
+	return f.currentMode() != "old" && !strings.HasPrefix(f.currentMode(), "previous")
 }
 
 func (f *fake) currentMode() string {
@@ -167,7 +181,7 @@ var (
 func (f *fake) Apply(_ context.Context, req *skeinv1.ApplyRequest) (*skeinv1.ApplyResponse, error) {
 	text := string(req.GetManifest())
 	f.recordProject(text)
-	response := &skeinv1.ApplyResponse{Heeded: f.currentMode() != "old"}
+	response := &skeinv1.ApplyResponse{}
 	for i, line := range strings.Split(text, "\n") {
 		if strings.Contains(line, "“") {
 			response.Warnings = append(response.Warnings, fmt.Sprintf("%s:%d: contains curly quotes", req.GetFilename(), i+1))
@@ -298,7 +312,7 @@ func (f *fake) Get(_ context.Context, req *skeinv1.GetRequest) (*skeinv1.GetResp
 		resp.AgeMs = 3200
 	}
 	switch {
-	case strings.HasPrefix(req.GetKind(), "podz"), f.currentMode() == "released" && slices.Contains(resource.NewerKinds, req.GetKind()):
+	case strings.HasPrefix(req.GetKind(), "podz"):
 		return nil, apiError(connect.CodeInvalidArgument, clierr.ExitUsage, "did you mean pods?", "unknown kind %q", req.GetKind())
 	case req.GetName() == "checkout" && (req.GetNamespace() != "shop" || kind != "deployment" && kind != "persistentvolumeclaim"):
 		return nil, apiError(connect.CodeNotFound, clierr.ExitFailed, "add -n shop to use the one in that namespace", "%s %q not found in namespace %s", kind, req.GetName(), req.GetNamespace())
@@ -367,7 +381,7 @@ func (f *fake) table(kind string, req *skeinv1.GetRequest) *skeinv1.Table {
 			row.Cells = append(row.Cells, "x")
 		}
 	}
-	if req.GetShowLabels() && f.currentMode() != "old" {
+	if req.GetShowLabels() {
 		table.Columns = append(table.Columns, "LABELS")
 		for _, row := range table.GetRows() {
 			row.Cells = append(row.Cells, "app=web")
@@ -493,8 +507,8 @@ func (f *fake) Status(_ context.Context, req *skeinv1.StatusRequest) (*skeinv1.T
 
 func (f *fake) Version(context.Context, *skeinv1.VersionRequest) (*skeinv1.VersionResponse, error) {
 	return &skeinv1.VersionResponse{
-		Version: "v0.1.0", GoVersion: "go1.26", RuncVersion: "1.5.2", Node: "n1", Leader: "n2", VolumeKinds: f.currentMode() != "old",
-		RunsReleases: f.runsReleases(), PlacesProjects: strings.HasPrefix(f.currentMode(), "placed"), IsolatesProjects: f.isolatesProjects(),
+		Version: "v0.1.0", GoVersion: "go1.26", RuncVersion: "1.5.2", Node: "n1", Leader: "n2",
+		PlacesProjects: f.currentMode() != "old", IsolatesProjects: f.isolatesProjects(),
 	}, nil
 }
 
@@ -507,9 +521,6 @@ func (f *fake) RemoveNode(_ context.Context, req *skeinv1.RemoveNodeRequest) (*s
 
 func (f *fake) CreateToken(_ context.Context, req *skeinv1.CreateTokenRequest) (*skeinv1.CreateTokenResponse, error) {
 	response := &skeinv1.CreateTokenResponse{Id: "7f3k9q", Token: f.secret(), Namespace: req.GetNamespace()}
-	if req.GetNamespace() == "old" { // an earlier release ignores the field
-		response.Namespace = ""
-	}
 	if req.GetRole() == "" {
 		response.JoinCommand = "skeind run --join 192.0.2.2:7373 --token skein1-x"
 	}

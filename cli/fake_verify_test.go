@@ -31,9 +31,6 @@ func (f *fake) VerifyBackup(_ context.Context, stream skeinv1connect.VolumeBacku
 		start = cmp.Or(start, msg.GetStart())
 		body = append(body, msg.GetChunk()...)
 	}
-	if f.currentMode() == "cannot-verify" {
-		return nil, connect.NewError(connect.CodeUnimplemented, "not registered")
-	}
 	out := &skeinv1.VerifyBackupResponse{Backup: &skeinv1.StoredBackup{Id: cmp.Or(start.GetFrom(), "2026-12-21T030000Z")}, Files: 3, Bytes: 2048, Node: "n1"}
 	switch start.GetClaim() {
 	case "":

@@ -19,9 +19,6 @@ func (f *fake) ListVolumes(_ context.Context, req *skeinv1.ListVolumesRequest) (
 	if f.currentMode() == "confined" && req.GetNamespace() == "" {
 		return nil, apiError(connect.CodePermissionDenied, clierr.ExitForbidden, "", "permission denied")
 	}
-	if f.currentMode() == "released" {
-		return nil, apiError(connect.CodeUnimplemented, clierr.ExitFailed, "", "unimplemented")
-	}
 	in := func(d time.Duration) int64 { return time.Now().Add(d).Unix() }
 	all := []*skeinv1.VolumeInfo{
 		{
@@ -102,4 +99,13 @@ func (f *fake) CopyVolume(_ context.Context, req *skeinv1.CopyVolumeRequest, str
 		}
 	}
 	return nil
+}
+
+// fakeUnknownVolumes has no volume that the cluster does not know.
+type fakeUnknownVolumes struct {
+	skeinv1connect.UnimplementedUnknownVolumeServiceHandler
+}
+
+func (fakeUnknownVolumes) ListUnknownVolumes(context.Context, *skeinv1.ListUnknownVolumesRequest) (*skeinv1.ListUnknownVolumesResponse, error) {
+	return &skeinv1.ListUnknownVolumesResponse{}, nil
 }

@@ -13,7 +13,7 @@ import (
 )
 
 // fakeSnapshots serves the snapshots of the claims "data" and "wal". The name of a snapshot selects
-// the outcome of a call. In the mode "released", the service does not exist.
+// the outcome of a call.
 type fakeSnapshots struct {
 	skeinv1connect.UnimplementedVolumeSnapshotServiceHandler
 	fake *fake
@@ -43,9 +43,6 @@ func revertingVolume(req *skeinv1.ListVolumesRequest) *skeinv1.ListVolumesRespon
 }
 
 func (f fakeSnapshots) check(claim string) error {
-	if f.fake.currentMode() == "released" {
-		return apiError(connect.CodeUnimplemented, clierr.ExitFailed, "", "unimplemented")
-	}
 	if claim == "logs" {
 		return apiError(connect.CodeFailedPrecondition, clierr.ExitFailed, `run "skein volume mirror logs" to convert it`, "persistentvolumeclaim/logs is a directory volume")
 	}

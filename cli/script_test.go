@@ -202,7 +202,9 @@ func serve(f *fake, listeners ...net.Listener) func() {
 	skeinv1connect.RegisterDNSServiceHandler(server, fakeDNS{})
 	skeinv1connect.RegisterProjectNetworkServiceHandler(server, fakeNetworks{fake: f})
 	skeinv1connect.RegisterRolloutServiceHandler(server, f)
-	skeinv1connect.RegisterProjectCopyServiceHandler(server, fakeCopies{fake: f})
+	skeinv1connect.RegisterDockerProjectServiceHandler(server, fakeDockerProjects{})
+	skeinv1connect.RegisterUnknownVolumeServiceHandler(server, fakeUnknownVolumes{})
+	skeinv1connect.RegisterProjectCopyServiceHandler(server, fakeCopies{})
 	mux := http.NewServeMux()
 	connecthttp.Mount(mux, server, connecthttp.WithReadMaxBytes(0))
 	web := &http.Server{Handler: mux, Protocols: new(http.Protocols), ErrorLog: log.New(io.Discard, "", 0), ReadHeaderTimeout: time.Minute}

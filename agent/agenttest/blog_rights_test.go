@@ -163,7 +163,7 @@ func TestReleaseStaysInItsNamespace(t *testing.T) {
 		defer client.close()
 		for _, tc := range tests {
 			apply := &skeinv1.ApplyRequest{Namespace: tc.project, Manifest: []byte(tc.manifest)}
-			_, err := client.SubmitRelease(b.ctx, &skeinv1.SubmitReleaseRequest{Id: "1", Apply: apply, Remove: tc.remove})
+			_, err := client.SubmitRelease(b.ctx, &skeinv1.SubmitReleaseRequest{Id: "1", Base: "none", Apply: apply, Remove: tc.remove})
 			if !strings.Contains(errorText(err), tc.want) {
 				b.test.Errorf("%s: got the error %v, want %q", tc.name, err, tc.want)
 			}

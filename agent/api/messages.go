@@ -56,7 +56,7 @@ func messageLimit(procedure string) int {
 
 // mountClientServices adds the RPCs of clients to mux.
 func (s *Server) mountClientServices(mux *http.ServeMux) {
-	server := connect.NewServer(s.translated, authorized(s.Server))
+	server := connect.NewServer(s.translated, exchangeFormats, authorized(s.Server))
 	s.registerClientServices(server)
 	connecthttp.Mount(accountingMux{mux}, server,
 		connecthttp.WithConditionalOptions(func(spec connect.Spec) []connecthttp.Option {

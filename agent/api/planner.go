@@ -53,6 +53,25 @@ func (p *planner) deployments(verb, namespace, name string) {
 	p.add(authz.Action(verb, "apps", "deployments").In(backend.NamespaceOrDefault(namespace), name))
 }
 
+// cancelRelease adds the permission to change the whole project. A user who lacks it may still cancel
+// their own release.
+func (p *planner) cancelRelease(namespace, id string) {
+	change := authz.Action("patch", "apps", "deployments").In(namespace, "")
+	if !p.server.Allowed(p.ctx, change) && p.hasSubmitted(namespace, id) {
+		p.deployments("list", namespace, "")
+		return
+	}
+	p.add(change)
+}
+
+func (p *planner) hasSubmitted(namespace, id string) bool {
+	h, err := object.ReadHistory(p.server.Cfg.Consensus.Store(), object.ProjectHistoryKey(namespace))
+	if err != nil || h.Run == nil || h.Run.Submitter == nil || h.Trial.Active() {
+		return false
+	}
+	return h.Run.ID == id && h.Run.Submitter.User == p.server.Submitter(p.ctx).User
+}
+
 // projectCopy adds the actions of copying a project. An expiry deletes the copy's workloads and data.
 func (p *planner) projectCopy(project, source string) {
 	p.in(project, "")

@@ -131,7 +131,7 @@ var procedures = map[string]procedure{
 	rpc.RolloutServiceRecordReleaseProcedure: byKind("list", func(p *planner, req *skeinv1.RecordReleaseRequest) {
 		p.deployments("list", req.GetNamespace(), "")
 	}),
-	// The handler requires that permission too, and the store authorizes each object.
+	// The store authorizes each object.
 	rpc.RolloutServiceSubmitReleaseProcedure: byKind("list", func(p *planner, req *skeinv1.SubmitReleaseRequest) {
 		p.deployments("list", req.GetApply().GetNamespace(), "")
 	}).redacted(),
@@ -142,7 +142,7 @@ var procedures = map[string]procedure{
 		p.deployments("patch", req.GetNamespace(), "")
 	}).redacted(),
 	rpc.RolloutServiceCancelReleaseProcedure: byKind("patch", func(p *planner, req *skeinv1.CancelReleaseRequest) {
-		p.deployments("patch", req.GetNamespace(), "")
+		p.cancelRelease(backend.NamespaceOrDefault(req.GetNamespace()), req.GetId())
 	}),
 	// The handlers of these two require the permission to change Deployments.
 	rpc.RolloutServiceListShownWarningsProcedure: byKind("list", func(p *planner, req *skeinv1.ListShownWarningsRequest) {

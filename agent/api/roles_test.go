@@ -352,7 +352,8 @@ func rolloutCalls(t *testing.T) map[string]roleCall {
 			return apitest.ErrorOf(c.RecordRelease(t.Context(), &skeinv1.RecordReleaseRequest{}))
 		}},
 		"SubmitRelease": {role: backend.RoleEdit, fail: true, call: func(c clients) error {
-			return apitest.ErrorOf(c.SubmitRelease(t.Context(), &skeinv1.SubmitReleaseRequest{Apply: &skeinv1.ApplyRequest{Namespace: "default"}}))
+			apply := &skeinv1.ApplyRequest{Namespace: "default", Manifest: []byte(`{apiVersion: v1, kind: ConfigMap, metadata: {name: released}}`)}
+			return apitest.ErrorOf(c.SubmitRelease(t.Context(), &skeinv1.SubmitReleaseRequest{Apply: apply, Base: "none"}))
 		}},
 		"WatchRelease": {role: backend.RoleView, fail: true, call: func(c clients) error {
 			return apitest.FirstError(c.WatchRelease(t.Context(), &skeinv1.WatchReleaseRequest{}))

@@ -10,7 +10,7 @@ import (
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
-// RecordRelease handles one step of the apply of a Compose project.
+// RecordRelease takes, renews or ends the reservation of a Compose project.
 func (l *Leader) RecordRelease(ctx context.Context, user string, req *skeinv1.RecordReleaseRequest) (*skeinv1.RecordReleaseResponse, error) {
 	r := l.active()
 	if r == nil {

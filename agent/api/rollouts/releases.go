@@ -34,11 +34,14 @@ func userName(ctx context.Context) string {
 	return cmp.Or(backend.Printable(caller.Description), caller.Name)
 }
 
-// RecordRelease handles one step of the apply of a Compose project.
+// RecordRelease takes, renews or ends the reservation of a Compose project.
 func (r *handler) RecordRelease(ctx context.Context, req *skeinv1.RecordReleaseRequest) (*skeinv1.RecordReleaseResponse, error) {
 	req.Namespace = backend.NamespaceOrDefault(req.GetNamespace())
 	if err := r.authorizeApply(ctx, req.GetNamespace()); err != nil {
 		return nil, err
+	}
+	if req.GetStep() == skeinv1.ReleaseStep_RELEASE_STEP_BEGIN || req.GetChanges() { // the client writes the objects itself
+		return nil, backend.CheckCLI(backend.UnknownFormat)
 	}
 	if r.Cfg.Releases == nil {
 		return nil, errNoReleases

@@ -10,6 +10,7 @@ import (
 
 	"github.com/skein-dev/skein/agent/api/apitest"
 	"github.com/skein-dev/skein/agent/api/backend"
+	"github.com/skein-dev/skein/agent/leader/releases"
 	"github.com/skein-dev/skein/agent/object/release"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 	"github.com/skein-dev/skein/proto/skein/v1/skeinv1connect"
@@ -39,6 +40,45 @@ func TestReleaseHasUserOfToken(t *testing.T) {
 	}
 	if _, err := record("view"); connect.CodeOf(err) != connect.CodePermissionDenied {
 		t.Errorf("with the view role, RecordRelease = %v, want a denial", err)
+	}
+}
+
+func (userEcho) SubmitRelease(context.Context, releases.SubmitRequest) (*skeinv1.SubmitReleaseResponse, error) {
+	return nil, backend.BadRequest("the leader has the release")
+}
+
+func TestCallsOfOldCLIsAreRefused(t *testing.T) {
+	w := apitest.New(t)
+	w.Backend.Cfg.Releases = userEcho{}
+	token, err := w.Root.CreateToken(t.Context(), &skeinv1.CreateTokenRequest{Role: "edit"})
+	if err != nil {
+		t.Fatal(err)
+	}
+	client := skeinv1connect.NewRolloutServiceClient(w.Dial(w.Server.ClientHandler(), token.GetToken()))
+
+	record := func(step skeinv1.ReleaseStep, changes bool) error {
+		return apitest.ErrorOf(client.RecordRelease(t.Context(), &skeinv1.RecordReleaseRequest{Id: "a", Step: step, Changes: changes}))
+	}
+	submit := func(base string, dryRun bool) error {
+		apply := &skeinv1.ApplyRequest{Namespace: "default", DryRun: dryRun}
+		return apitest.ErrorOf(client.SubmitRelease(t.Context(), &skeinv1.SubmitReleaseRequest{Id: "a", Base: base, Apply: apply}))
+	}
+	for name, tt := range map[string]struct {
+		err     error
+		refused bool
+	}{
+		"0.5.0 begins a release":     {record(skeinv1.ReleaseStep_RELEASE_STEP_BEGIN, false), true},
+		"0.5.0 ends a release":       {record(skeinv1.ReleaseStep_RELEASE_STEP_END, true), true},
+		"0.6.0 submits a release":    {submit("", false), true},
+		"0.7.0 reserves":             {record(skeinv1.ReleaseStep_RELEASE_STEP_HOLD, false), false},
+		"0.7.0 ends its reservation": {record(skeinv1.ReleaseStep_RELEASE_STEP_END, false), false},
+		"0.7.0 requests a plan":      {submit("", true), false},
+		"0.7.0 submits a release":    {submit("none", false), false},
+	} {
+		refused := tt.err != nil && strings.Contains(tt.err.Error(), "from a release before 0.7.0")
+		if refused != tt.refused {
+			t.Errorf("%s: got %v, want a refusal: %t", name, tt.err, tt.refused)
+		}
 	}
 }
 

@@ -12,29 +12,45 @@ import (
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
-// SubmitRelease checks a release as the caller, and passes it to the leader.
+// SubmitRelease checks a release as the caller, and passes it to the leader. The store authorizes each
+// object, so a caller who may write only some workloads can submit those.
 func (r *handler) SubmitRelease(ctx context.Context, req *skeinv1.SubmitReleaseRequest) (*skeinv1.SubmitReleaseResponse, error) {
 	if req.GetApply().GetNamespace() == "" {
 		return nil, backend.BadRequest("the release names no namespace")
 	}
 
 	namespace := req.GetApply().GetNamespace()
-	if err := r.authorizeApply(ctx, namespace); err != nil {
-		return nil, err
+	restricted := !r.Allowed(ctx, applyPermission(namespace))
+	if restricted {
+		req.Coverage = nil // it examines the whole project
 	}
+	if restricted && req.GetTrial() != nil { // it stops and reverts the whole project
+		return nil, r.authorizeApply(ctx, namespace)
+	}
+	if !restricted && !req.GetApply().GetDryRun() && req.GetBase() == "" {
+		return nil, backend.CheckCLI(backend.UnknownFormat)
+	}
+
 	for _, files := range req.GetFiles() {
 		if err := r.Authorize(ctx, write.FilesPermission(namespace, files.GetClaim())); err != nil {
 			return nil, err
 		}
 	}
 
-	if r.Cfg.Releases == nil || r.CheckRelease == nil {
+	if r.CheckRelease == nil {
 		return nil, errNoReleases
 	}
-
 	remove, err := r.keysOf(req.GetRemove())
 	if err != nil {
 		return nil, err
+	}
+	if restricted {
+		if err := r.authorizeSome(ctx, req.GetApply(), remove); err != nil {
+			return nil, err
+		}
+	}
+	if r.Cfg.Releases == nil {
+		return nil, errNoReleases
 	}
 
 	var checked *releases.Checked
@@ -44,7 +60,7 @@ func (r *handler) SubmitRelease(ctx context.Context, req *skeinv1.SubmitReleaseR
 	}
 
 	resp, err := r.Cfg.Releases.SubmitRelease(ctx, releases.SubmitRequest{
-		SubmitReleaseRequest: req, User: userName(ctx), Submitter: r.Submitter(ctx), Check: check,
+		SubmitReleaseRequest: req, User: userName(ctx), Submitter: r.Submitter(ctx), Restricted: restricted, Check: check,
 	})
 	if err != nil {
 		return nil, err
@@ -55,10 +71,31 @@ func (r *handler) SubmitRelease(ctx context.Context, req *skeinv1.SubmitReleaseR
 	return resp, nil
 }
 
-// authorizeApply checks that the caller may apply a project. It is not part of the procedures' plans, so
-// that calls without a change stay out of the audit log, which has the writes.
+// authorizeSome keeps a caller who may write none of a release's objects from locking the project. The dry run
+// alone would pass if no object changes.
+func (r *handler) authorizeSome(ctx context.Context, req *skeinv1.ApplyRequest, remove []state.Key) error {
+	checked, err := r.CheckRelease(ctx, req, remove)
+	if err != nil {
+		return err
+	}
+
+	for i := range checked.Manifests {
+		key := checked.Manifests[i].Key()
+		if r.Allowed(ctx, authz.OnKey("patch", key)) || r.Allowed(ctx, authz.OnKey("create", key)) {
+			return nil
+		}
+	}
+	return r.Denial(ctx, applyPermission(req.GetNamespace()))
+}
+
+// authorizeApply checks that the caller may change a whole project. It is not part of the procedures' plans,
+// so that calls without a change stay out of the audit log, which has the writes.
 func (r *handler) authorizeApply(ctx context.Context, namespace string) error {
-	return r.Authorize(ctx, authz.Action("patch", "apps", "deployments").In(namespace, ""))
+	return r.Authorize(ctx, applyPermission(namespace))
+}
+
+func applyPermission(namespace string) authz.Attributes {
+	return authz.Action("patch", "apps", "deployments").In(namespace, "")
 }
 
 // keysOf returns the keys of objects that manifests can create, each once.

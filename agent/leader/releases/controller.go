@@ -18,7 +18,6 @@ import (
 	"github.com/skein-dev/skein/agent/leader/reconcile"
 	"github.com/skein-dev/skein/agent/leader/releases/history"
 	"github.com/skein-dev/skein/agent/leader/releases/imageupdate"
-	"github.com/skein-dev/skein/agent/leader/releases/legacy"
 	"github.com/skein-dev/skein/agent/leader/releases/monitor"
 	"github.com/skein-dev/skein/agent/leader/releases/observe"
 	"github.com/skein-dev/skein/agent/leader/releases/snapshots"
@@ -72,7 +71,6 @@ type Controller struct {
 	conflicts *history.Conflicts
 	writer    *write.Client
 	snapshots *snapshots.Controller
-	legacy    *legacy.Controller
 	updates   *imageupdate.Converter
 	undos     *undocheck.Checker
 
@@ -94,7 +92,6 @@ func New(term *controller.Term, cfg Config) *Controller {
 	c.conflicts = history.NewConflicts(term, c.live)
 	c.writer = write.New(term, c.live, c.histories, write.Config{Objects: cfg.Objects, Files: cfg.Files, ActAs: cfg.ActAs})
 	c.snapshots = snapshots.New(term, c.live, c.histories, cfg.Volumes)
-	c.legacy = legacy.New(term, c.live, c.histories, c.conflicts)
 	c.updates = imageupdate.New(term, c.live, c.histories, c.writer)
 	c.undos = undocheck.New(term, c.live, c.histories, c.writer, cfg.Volumes)
 	return c
@@ -176,7 +173,7 @@ func (c *Controller) sync(ctx context.Context, key state.Key) (time.Duration, er
 		return 0, err
 	}
 	if h.IsProject() && h.RunOf(h.Head()) == nil {
-		return c.legacy.FollowHead(ctx, h)
+		return c.histories.FollowHead(ctx, h)
 	}
 	return 0, nil
 }

@@ -70,9 +70,17 @@ func (c *Controller) draftApply(h *history.Copy, req checkedRequest) (_ *draft, 
 	d.Held = h.Hold != nil
 	d.Stopped = h.Hold.Is(release.HoldStopped)
 	d.run = plan.Compile(d.Input)
+	if req.GetOneOff() {
+		return d, nil
+	}
 	if err := d.checkHeldImages(h.History); err != nil {
 		return nil, err
 	}
+	if req.Restricted { // only the changes of objects have been authorized
+		d.isRelease = plan.Changes(d.run) || history.HasOpenWork(h)
+		return d, nil
+	}
+
 	d.run.Updates = req.updates
 	d.isRelease = plan.Changes(d.run) || d.changesDependencies(h.Head()) || history.HasOpenWork(h) || d.keepsObsolete(h.Run)
 	if d.isRelease && req.GetTrial() != nil && !d.Held {

@@ -16,16 +16,28 @@ const (
 	maxName = 63
 )
 
-// Record takes, renews or ends the reservation of a client. For a client that applies the objects
-// itself, it also records the beginning and the end of the release.
+// Record takes, renews or ends the reservation of a client.
 func (c *Controller) Record(ctx context.Context, user string, req *skeinv1.RecordReleaseRequest) (*skeinv1.RecordReleaseResponse, error) {
 	if err := checkID(req.GetId()); err != nil {
 		return nil, err
 	}
 
 	key := object.ProjectHistoryKey(req.GetNamespace())
-	if req.GetStep() == skeinv1.ReleaseStep_RELEASE_STEP_HOLD {
+	switch req.GetStep() {
+	case skeinv1.ReleaseStep_RELEASE_STEP_HOLD:
 		return c.reserve(ctx, key, user, req)
+	case skeinv1.ReleaseStep_RELEASE_STEP_END:
+		return c.endReservation(ctx, key, user, req)
+	default:
+		return nil, history.Refuse("", "the request has no valid step")
+	}
+}
+
+// endReservation also records that an apply without changes has found all services ready.
+func (c *Controller) endReservation(ctx context.Context, key state.Key, user string, req *skeinv1.RecordReleaseRequest) (*skeinv1.RecordReleaseResponse, error) {
+	defer c.conflicts.EndReservation(key.Namespace, req.GetId())
+	if req.GetOutcome() != skeinv1.ReleaseOutcome_RELEASE_OUTCOME_SUCCEEDED {
+		return &skeinv1.RecordReleaseResponse{}, nil
 	}
 
 	blocked, err := c.conflicts.Acquire(key, history.Claimant{ID: req.GetId(), User: user})
@@ -33,18 +45,8 @@ func (c *Controller) Record(ctx context.Context, user string, req *skeinv1.Recor
 		return &skeinv1.RecordReleaseResponse{HeldBy: blocked.What, HeldHint: blocked.Hint}, err
 	}
 
-	resp := &skeinv1.RecordReleaseResponse{RunsReleases: true}
-	switch req.GetStep() {
-	case skeinv1.ReleaseStep_RELEASE_STEP_BEGIN:
-		err = c.histories.Update(ctx, key, func(h *history.Copy) error { return c.legacy.Begin(ctx, h, user, req, resp) })
-	case skeinv1.ReleaseStep_RELEASE_STEP_END:
-		err = c.histories.Update(ctx, key, func(h *history.Copy) error { return c.legacy.End(ctx, h, user, req, resp) })
-		if err == nil {
-			c.conflicts.EndReservation(key.Namespace, req.GetId())
-		}
-	default:
-	}
-	return resp, err
+	err = c.histories.Update(ctx, key, func(h *history.Copy) error { return c.histories.ConfirmHead(ctx, h) })
+	return &skeinv1.RecordReleaseResponse{}, err
 }
 
 // reserve takes or renews the reservation of a client.

@@ -7,6 +7,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/skein-dev/skein/agent/auth/authz"
 	"github.com/skein-dev/skein/agent/leader/releases/accepted"
 	"github.com/skein-dev/skein/agent/leader/releases/history"
 	"github.com/skein-dev/skein/agent/leader/releases/observe"
@@ -26,6 +27,8 @@ type SubmitRequest struct {
 	Submitter *release.Submitter
 	// Unattended is true for an automatic update. It replaces no other work, and starts no stopped service.
 	Unattended bool
+	// Restricted is true if the user may change only some workloads, and so holds no reservation.
+	Restricted bool
 	// Check does a dry run of the request as its user.
 	Check func(context.Context) (*Checked, error)
 }
@@ -86,7 +89,7 @@ func (c *Controller) Submit(ctx context.Context, req SubmitRequest) (*skeinv1.Su
 	if err == nil && resp.GetHeldBy() == "" && !resp.GetBaseMoved() {
 		c.conflicts.MarkWatching(key.Namespace, req.GetId())
 	}
-	if req.Unattended {
+	if req.Unattended || req.Restricted {
 		c.conflicts.EndReservation(key.Namespace, req.GetId())
 	}
 	return resp, err
@@ -132,7 +135,7 @@ func (c *Controller) submit(ctx context.Context, h *history.Copy, req checkedReq
 	if req.Unattended && busy {
 		return &skeinv1.SubmitReleaseResponse{HeldBy: "another release"}, nil
 	}
-	blocked, err := c.conflicts.AcquireToWrite(h, req.GetId(), req.User)
+	blocked, err := c.acquire(h, req.SubmitRequest)
 	if blocked.Exists() || err != nil {
 		c.conflicts.Waiters.ExpectRetry(h.History, req.User, req.GetId())
 		return &skeinv1.SubmitReleaseResponse{HeldBy: blocked.What, HeldHint: blocked.Hint}, err
@@ -144,6 +147,12 @@ func (c *Controller) submit(ctx context.Context, h *history.Copy, req checkedReq
 	d, err := c.draftApply(h, req)
 	if err != nil {
 		return nil, err
+	}
+	if err := c.authorizeStops(ctx, req, d); err != nil {
+		return nil, err
+	}
+	if req.GetOneOff() {
+		return c.submitOneOff(ctx, h, req, d)
 	}
 	resp.Plan, err = c.describe(h.Namespace, d)
 	if err != nil {
@@ -180,6 +189,64 @@ func (c *Controller) submit(ctx context.Context, h *history.Copy, req checkedReq
 	return resp, nil
 }
 
+// acquire reserves the project for a request, or returns what it must wait for. A one-off Pod and a
+// restricted user concern only a part of the project, so they must not end the work of other commands.
+func (c *Controller) acquire(h *history.Copy, req SubmitRequest) (history.Obstacle, error) {
+	blocked, err := c.conflicts.AcquireToWrite(h, req.GetId(), req.User)
+	isPartial := req.Restricted || req.GetOneOff()
+	if blocked.Exists() || err != nil || !isPartial {
+		return blocked, err
+	}
+
+	const hint = `"skein status" shows how a user with the edit role can continue`
+	switch {
+	case h.Hold != nil:
+		return blocked, history.Refuse(hint, "%s is held, because it may be older than its data", h.Subject())
+	case h.Undo != nil, h.Trial.Active():
+		return blocked, history.Refuse(hint, "an undo or a trial of %s is stuck", h.Subject())
+	case h.Run.Active() && !req.mayReplace(h.Run):
+		return history.Obstacle{What: history.DescribeRun(h.History)}, nil
+	}
+	return blocked, nil
+}
+
+// mayReplace reports whether a request for a part of the project may end an active run.
+func (req SubmitRequest) mayReplace(run *release.Run) bool {
+	if run.Number == 0 && run.Written() {
+		return true // it only waits for its Pods
+	}
+	isOwn := run.Submitter != nil && run.Submitter.User == req.Submitter.User
+	return isOwn && !req.GetOneOff()
+}
+
+// authorizeStops checks that a restricted user may restart the services whose Pods a draft deletes. The dry
+// run covers only the objects that change.
+func (c *Controller) authorizeStops(ctx context.Context, req checkedRequest, d *draft) error {
+	if !req.Restricted {
+		return nil
+	}
+	user, err := c.writer.ActAs(ctx, req.Submitter, req.User)
+	if err != nil {
+		return err
+	}
+
+	namespace := req.GetApply().GetNamespace()
+	isSingle := func(claim string) bool { return d.run.File(claim).Single }
+	for _, s := range d.run.Select(func(s *release.Step) bool { return s.Service != "" && !s.New }) {
+		if s.Revive && !s.NewProgram {
+			if err := user.Can(authz.Action("delete", "", "pods").In(namespace, "")); err != nil {
+				return err
+			}
+		}
+		if slices.ContainsFunc(s.Files, isSingle) {
+			if err := user.Can(authz.OnKey("patch", observe.KeyOf(namespace, s.Workload))); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
 // checkBase reports whether the client must convert its files again. It returns an error if the request
 // would reverse a release for which it has waited.
 func (c *Controller) checkBase(h *history.Copy, req checkedRequest) (moved bool, _ error) {
@@ -188,21 +255,12 @@ func (c *Controller) checkBase(h *history.Copy, req checkedRequest) (moved bool,
 	}
 
 	waiters := &c.conflicts.Waiters
-	images := plan.ListImages(req.objects())
-	switch req.GetBase() {
-	case accepted.Base(h.History):
-	case "":
-		uses := func(image release.Image) bool { return slices.Contains(images, image) }
-		if err := waiters.CheckDigests(h.History, req.User, req.GetId(), uses); err != nil {
-			return false, err
-		}
-		if err := history.CheckRecentTrial(h.History, c.term.Now(), uses); err != nil {
-			return false, err
-		}
-	default:
+	if req.GetBase() != "" && req.GetBase() != accepted.Base(h.History) {
 		waiters.ExpectRetry(h.History, req.User, req.GetId())
 		return true, nil
 	}
+
+	images := plan.ListImages(req.objects())
 	return false, waiters.CheckVerdicts(h.History, req.User, req.GetId(), images, req.GetTrial() != nil)
 }
 

@@ -85,8 +85,8 @@ type History struct {
 	// Reverted is the hash of the revision that an undo has restored together with its data. That
 	// revision starts without a snapshot, because the data does not belong to its predecessor.
 	Reverted string `json:"reverted,omitempty"`
-	// ShownWarnings has the sorted digests of the warnings of the last successful apply. An older
-	// leader drops them, and the warnings are then shown again.
+	// ShownWarnings has the sorted digests of the warnings of the last successful apply. A leader
+	// of 0.7.0 drops them, and the warnings are then shown again.
 	ShownWarnings []uint32 `json:"shownWarnings,omitempty"`
 }
 

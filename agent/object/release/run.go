@@ -11,7 +11,8 @@ import (
 // anything changes, and any leader can continue it.
 type Run struct {
 	ID string `json:"id"` // of the request
-	// Number is that of the release. It is 0 if the run only starts containers that have exited.
+	// Number is that of the release. It is 0 if the run only starts containers that have exited, or
+	// prepares the project for a one-off Pod.
 	Number int64 `json:"number,omitempty"`
 	// Target is the release whose Content an undo restores. An apply has its own Content instead.
 	Target int64 `json:"target,omitempty"`

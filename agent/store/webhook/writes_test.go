@@ -26,6 +26,8 @@ import (
 	"github.com/skein-dev/skein/agent/leader/autoscale"
 	"github.com/skein-dev/skein/agent/leader/controller"
 	"github.com/skein-dev/skein/agent/leader/releases"
+	"github.com/skein-dev/skein/agent/leader/releases/history"
+	"github.com/skein-dev/skein/agent/leader/releases/observe"
 	"github.com/skein-dev/skein/agent/leader/releases/undocheck"
 	"github.com/skein-dev/skein/agent/leader/updates"
 	"github.com/skein-dev/skein/agent/object"
@@ -452,7 +454,7 @@ func TestWebhooksGuardRelease(t *testing.T) {
 	a.Backend.Cfg.Releases = releaseLeader{releases.New(term, releases.Config{Objects: func() *store.Store { return a.Backend.Store }})}
 
 	a.register("Validating", "no", "configmaps", "", deny)
-	req := &skeinv1.SubmitReleaseRequest{Id: rand.Text(), Apply: &skeinv1.ApplyRequest{Namespace: "old", Manifest: []byte(manifest)}}
+	req := &skeinv1.SubmitReleaseRequest{Id: rand.Text(), Base: "none", Apply: &skeinv1.ApplyRequest{Namespace: "old", Manifest: []byte(manifest)}}
 	wantError(t, apitest.ErrorOf(rpc.NewRolloutServiceClient(a.conn).SubmitRelease(a.ctx, req)), "not today")
 }
 
@@ -474,17 +476,24 @@ func TestWebhooksGuardUndo(t *testing.T) {
 			a.Backend.Cfg.Releases = releaseLeader{releases.New(term, releases.Config{Objects: func() *store.Store { return a.Backend.Store }})}
 			rollouts := rpc.NewRolloutServiceClient(a.conn)
 
+			// Each version is found running, and becomes a release.
+			live := observe.New(term, nil)
+			histories := history.New(term, live)
 			for _, manifest := range []string{first, second} {
-				req := &skeinv1.RecordReleaseRequest{Namespace: "old", Id: rand.Text(), Changes: true, Outcome: skeinv1.ReleaseOutcome_RELEASE_OUTCOME_SUCCEEDED}
-				record := func(step skeinv1.ReleaseStep) {
-					req.Step = step
-					if _, err := rollouts.RecordRelease(a.ctx, req); err != nil {
-						t.Fatal(err)
-					}
-				}
-				record(skeinv1.ReleaseStep_RELEASE_STEP_BEGIN)
 				a.MustApply(manifest)
-				record(skeinv1.ReleaseStep_RELEASE_STEP_END)
+				err := histories.Update(a.ctx, object.ProjectHistoryKey("old"), func(h *history.Copy) error {
+					objects, err := live.ProjectObjects("old", observe.ProjectKinds)
+					if err != nil {
+						return err
+					}
+					if err := histories.Supersede(h, objects); err != nil {
+						return err
+					}
+					return histories.Commit(a.ctx, h)
+				})
+				if err != nil {
+					t.Fatal(err)
+				}
 			}
 
 			a.register("Validating", "no", plural, "", deny)

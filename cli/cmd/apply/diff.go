@@ -67,13 +67,10 @@ func showDiff(s *cmdutil.Session, c *cli.Context) error {
 		return err
 	}
 	request.Diff = true
-	request.DryRun = true // an older server that ignores Diff must not change anything
+	request.DryRun = true
 	response, err := cluster.Apply(c.Context, request)
 	if err != nil {
 		return manifest.Locate(err)
-	}
-	if !response.GetHeeded() {
-		return clierr.Failed(`run "skein version" to check the version`, "the leader runs an older version that does not support diff")
 	}
 	s.Warn(manifest.LocateAll(response.GetWarnings()))
 	changes := response.GetApplied()
@@ -184,7 +181,7 @@ func applyRequest(s *cmdutil.Session, c *cli.Context, dryRun bool) (*skeinv1.App
 	if err := target.DefaultToComposeFile(c); err != nil {
 		return nil, nil, nil, err
 	}
-	if err := project.CheckTrialSupport(c.Context, projectflags.Parse(s, c)); err != nil {
+	if err := project.CheckTrialFlags(projectflags.Parse(s, c)); err != nil {
 		return nil, nil, nil, err
 	}
 	if err := preview.EnsureAccess(c.Context, projectflags.Parse(s, c), dryRun); err != nil {

@@ -228,15 +228,3 @@ func TestGapsNameTheLastCopiesNewestFirst(t *testing.T) {
 		t.Errorf("gaps (-want +got):\n%s", diff)
 	}
 }
-
-func TestScheduledNamespaces(t *testing.T) {
-	objects := []byte(`{"items": [
-		{"metadata": {"name": "shop", "annotations": {"skein.dev/backup": "@daily"}}},
-		{"metadata": {"name": "data", "namespace": "blog", "annotations": {"skein.dev/backup": "@daily"}}},
-		{"metadata": {"name": "data", "namespace": "wiki", "annotations": {"skein.dev/backup": "never"}}}]}`)
-	for scope, want := range map[string]string{"": "blog shop", "shop": "shop", "wiki": ""} {
-		if got := strings.Join(scheduledNamespaces(objects, scope), " "); got != want {
-			t.Errorf("in scope %q: got %q, want %q", scope, got, want)
-		}
-	}
-}

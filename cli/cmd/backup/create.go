@@ -146,7 +146,7 @@ func createClusterBackup(s *cmdutil.Session, c *cli.Context) error {
 		fmt.Fprintln(s.Stderr, "interrupted; no backup was created")
 	}
 	if err != nil {
-		return location.explain(needsUpgrade(err))
+		return location.explain(err)
 	}
 	s.Warn(contents.Warnings)
 	recordBackup(s, c, cluster, location, record, contents)
@@ -199,15 +199,6 @@ func forward(receive func() (*skeinv1.ExportClusterResponse, error), send func(*
 			return err
 		}
 	}
-}
-
-// needsUpgrade returns an error that asks for an upgrade if err means that the agent does not
-// implement ClusterBackupService. It returns other errors unchanged.
-func needsUpgrade(err error) error {
-	if !client.IsUnimplemented(err) {
-		return err
-	}
-	return clierr.Failed("upgrade every node, or use \"skein snapshot\" and \"skein volume backup\"", "the cluster runs a version that does not support cluster backups")
 }
 
 func backupSummary(contents *clusterbackup.Contents) string {

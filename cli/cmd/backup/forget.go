@@ -25,7 +25,7 @@ func forgetBackup(s *cmdutil.Session, c *cli.Context, location *backupLocation, 
 	defer cancel()
 	forgotten, err := cluster.ForgetClusterBackup(ctx, &skeinv1.ForgetClusterBackupRequest{BackupId: location.id})
 	if err != nil {
-		if !client.IsUnimplemented(err) {
+		if !client.IsUnimplemented(err) { // 0.7.0 lacks the call
 			s.Warn([]string{`the backup is deleted, but "skein volume ls" may show it until the next one: ` + err.Error()})
 		}
 		return

@@ -14,23 +14,15 @@ import (
 	"golang.org/x/crypto/scrypt"
 
 	"github.com/skein-dev/skein/cli/internal/client"
-	"github.com/skein-dev/skein/cli/internal/clierr"
 	"github.com/skein-dev/skein/cli/internal/cmdutil"
 	"github.com/skein-dev/skein/internal/backup/blocks"
 	"github.com/skein-dev/skein/internal/backup/clusterbackup"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
-func incrementalUnsupported() error {
-	return clierr.Failed("upgrade every node, or omit --incremental", "the cluster runs a version that does not support incremental backups")
-}
-
 // incremental identifies the packs that the cluster writes with these keys.
 func (k *backupKeys) incremental(ctx context.Context, cluster *client.Cluster) (*clusterbackup.Incremental, error) {
 	out, err := cluster.GetBackupSecret(ctx, &skeinv1.GetBackupSecretRequest{})
-	if client.IsUnimplemented(err) {
-		return nil, incrementalUnsupported()
-	}
 	if err != nil {
 		return nil, err
 	}

@@ -31,7 +31,7 @@ func recordBackup(s *cmdutil.Session, c *cli.Context, cluster *client.Cluster, l
 	}
 	ctx, cancel := context.WithTimeout(c.Context, recordTimeout)
 	defer cancel()
-	if _, err := cluster.RecordClusterBackup(ctx, req); err != nil && !client.IsUnimplemented(err) {
+	if _, err := cluster.RecordClusterBackup(ctx, req); err != nil {
 		s.Warn([]string{`the backup is stored, but "skein volume ls" will not show it: ` + err.Error()})
 	}
 }

@@ -103,15 +103,7 @@ func restoreClusterBackup(s *cmdutil.Session, c *cli.Context) error {
 	}
 	plan, err := r.phase(c.Context, skeinv1.RestorePhase_RESTORE_PHASE_PLAN)
 	if err != nil {
-		return needsUpgrade(err)
-	}
-	if plan.GetInto() != r.start.GetInto() { // an older agent has planned to restore the original
-		return clierr.Failed("upgrade every node", "the cluster runs a version that does not support --into; nothing was changed")
-	}
-	if !plan.GetReadsOrigin() {
-		if err := r.checkOlderAgent(); err != nil {
-			return err
-		}
+		return err
 	}
 	parts := r.requiredParts(plan)
 	stages := stagesData(c, plan)

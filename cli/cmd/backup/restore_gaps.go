@@ -3,10 +3,8 @@ package backup
 import (
 	"cmp"
 	"context"
-	"encoding/json"
 	"fmt"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/urfave/cli/v2"
@@ -175,44 +173,4 @@ func (r *clusterRestore) warnUnfrozen(parts []clusterbackup.Part) {
 			r.Warn([]string{"the data of " + claims + " was read without a freeze, so its files may be from different points in time"})
 		}
 	}
-}
-
-// checkOlderAgent handles an agent that ignores the backup's origin and its missing claims.
-func (r *clusterRestore) checkOlderAgent() error {
-	if len(r.start.GetMissing())+len(r.start.GetMissingImages()) > 0 {
-		return clierr.Failed("upgrade every node, or choose a complete backup with --from ID",
-			"the cluster runs a version that cannot restore the incomplete backup %s; nothing was changed", r.backup.Record.ID)
-	}
-	if r.start.GetInto() != "" {
-		return nil
-	}
-	if namespaces := scheduledNamespaces(r.objects, r.backup.scope); len(namespaces) > 0 {
-		r.Warn([]string{"the cluster runs a version that does not pause volume backups; unless it created this backup, those of namespace " +
-			strings.Join(namespaces, ", ") + " will write to the original cluster's bucket"})
-	}
-	return nil
-}
-
-// scheduledNamespaces returns the namespaces in scope in which objects schedule volume backups.
-func scheduledNamespaces(objects []byte, scope string) []string {
-	var list struct {
-		Items []struct {
-			Metadata struct {
-				Name, Namespace string
-				Annotations     map[string]string
-			}
-		}
-	}
-	_ = json.Unmarshal(objects, &list) // the agent has accepted them
-
-	var namespaces []string
-	for _, item := range list.Items {
-		namespace := cmp.Or(item.Metadata.Namespace, item.Metadata.Name)
-		schedule := item.Metadata.Annotations["skein.dev/backup"]
-		if schedule != "" && schedule != "never" && covers(scope, namespace) {
-			namespaces = append(namespaces, namespace)
-		}
-	}
-	slices.Sort(namespaces)
-	return slices.Compact(namespaces)
 }

@@ -30,16 +30,10 @@ func (r *clusterRestore) findSetAside(ctx context.Context, plan *skeinv1.Restore
 	}
 
 	byName := map[string]*skeinv1.VolumeInfo{}
-	current := map[string]string{}
 	for _, v := range list.GetVolumes() {
 		byName[v.GetVolume()] = v
-		if v.GetNode() != "" && v.GetKeptUntil() == 0 && !v.GetReplaced() {
-			current[v.GetNamespace()+"/"+v.GetClaim()] = v.GetVolume()
-		}
 	}
-	if plan.GetReadsOrigin() { // the agent also knows what an interrupted restore has replaced
-		current = plan.GetSetAside()
-	}
+	current := plan.GetSetAside() // includes what an interrupted restore has replaced
 
 	var all []setAside
 	for _, g := range plan.GetGroups() {
@@ -90,10 +84,7 @@ func (r *clusterRestore) printUndo(all []setAside, done *skeinv1.RestoreClusterR
 		inNamespace := slices.DeleteFunc(slices.Clone(all), func(a setAside) bool { return a.namespace != namespace })
 		command, manual := undoCommand(inNamespace, done.GetUsers())
 		condition := ""
-		switch {
-		case !done.GetReadsOrigin():
-			condition = ", once no Pod uses it"
-		case len(manual) > 0:
+		if len(manual) > 0 {
 			condition = ", once you have stopped " + strings.Join(manual, " and ")
 		}
 		text := fmt.Sprintf("to switch back to the previous data in namespace %s%s: %s", namespace, condition, command)

@@ -59,7 +59,7 @@ func resumeBackupSchedules(s *cmdutil.Session, c *cli.Context) error {
 func resumePaused(s *cmdutil.Session, c *cli.Context, cluster *client.Cluster) error {
 	list, err := cluster.ListBackupSchedules(c.Context, &skeinv1.ListBackupSchedulesRequest{})
 	if err != nil {
-		return needsUpgrade(err)
+		return err
 	}
 	names := c.Args().Slice()
 	if len(names) == 0 {
@@ -154,8 +154,7 @@ func listPausedSettings(ctx context.Context, s *cmdutil.Session, cluster *client
 	targets, targetsErr := pausedTargets(ctx, cluster)
 	pools, poolsErr := pausedPools(ctx, cluster)
 	zones, zonesErr := pausedZones(ctx, s, cluster)
-	errs := slices.DeleteFunc([]error{targetsErr, poolsErr, zonesErr}, client.IsUnimplemented) // an older release has none
-	return slices.Concat(targets, pools, zones), clierr.Join(errs)
+	return slices.Concat(targets, pools, zones), clierr.Join([]error{targetsErr, poolsErr, zonesErr})
 }
 
 func pausedTargets(ctx context.Context, cluster *client.Cluster) ([]pausedSetting, error) {

@@ -9,8 +9,6 @@ import (
 	"strings"
 	"testing"
 
-	"connectrpc.com/connect/v2"
-
 	"github.com/skein-dev/skein/cli/internal/client"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 	"github.com/skein-dev/skein/proto/skein/v1/skeinv1connect"
@@ -106,7 +104,6 @@ func TestResume(t *testing.T) {
 		"declined":         {args: "--all", answer: "n\n", output: []string{"loses its visitors", "replace the original?"}, fails: true},
 		"not asked":        {args: "--all --yes", answer: "n\n", changes: everything},
 		"failed takeover":  {args: "--all", problem: "the name has a CNAME record", changes: everything, fails: true},
-		"older cluster":    {args: "--all", zonesErr: connect.NewError(connect.CodeUnimplemented, "old"), changes: schedules + " ops public"},
 		"failed listing":   {zonesErr: errors.New("broken"), changes: schedules, output: []string{"cannot list everything"}},
 		"all, but unknown": {args: "--all", zonesErr: errors.New("broken"), fails: true},
 	} {

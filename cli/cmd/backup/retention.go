@@ -39,7 +39,7 @@ func replacedSchedule(schedules []*skeinv1.BackupScheduleInfo, destination, name
 }
 
 // inheritFlags applies a replaced schedule's --incremental and returns its --keep, unless those flags
-// are set. Agents up to 0.5.0 would reset the period.
+// are set.
 func inheritFlags(c *cli.Context, old *skeinv1.BackupScheduleInfo, keep time.Duration) (time.Duration, error) {
 	if !c.IsSet("keep") {
 		keep = time.Duration(old.GetKeepSeconds()) * time.Second
@@ -50,16 +50,14 @@ func inheritFlags(c *cli.Context, old *skeinv1.BackupScheduleInfo, keep time.Dur
 	return keep, nil
 }
 
-// setCheckPercent adds --check-percent to a request. It fails if the cluster would ignore it.
-func setCheckPercent(c *cli.Context, cluster *skeinv1.ListBackupSchedulesResponse, req *skeinv1.PutBackupScheduleRequest) error {
+// setCheckPercent adds --check-percent to a request.
+func setCheckPercent(c *cli.Context, req *skeinv1.PutBackupScheduleRequest) error {
 	percent := c.Int("check-percent")
 	switch {
 	case !c.IsSet("check-percent"):
 		return nil
 	case percent < 0 || percent > 100:
 		return clierr.Usage("", "--check-percent must be between 0 and 100")
-	case !cluster.GetSupportsCheckPercent():
-		return clierr.Failed("upgrade every node", "the cluster runs a version that does not support --check-percent; nothing was changed")
 	}
 	req.CheckPercent = new(int32(percent))
 	return nil
@@ -112,20 +110,6 @@ func readTier(s *cmdutil.Session, c *cli.Context, name string, keep time.Duratio
 		s.Warn([]string{fmt.Sprintf("%s %s has no effect, because every backup is kept for %s; set a shorter --keep", flag, c.String(name), textutil.Age(keep))})
 	}
 	return new(int64(d / time.Second)), nil
-}
-
-// setRetention adds r to a request. It fails if the cluster does not support r.
-func setRetention(cluster *skeinv1.ListBackupSchedulesResponse, req *skeinv1.PutBackupScheduleRequest, r *skeinv1.BackupRetention) error {
-	if r == nil {
-		return nil
-	}
-	if !cluster.GetSupportsRetention() {
-		return clierr.Failed("upgrade every node, or use only --keep", "the cluster runs a version that does not support retention tiers or --keep-min; nothing was changed")
-	}
-
-	req.Retention = r
-	req.KeepSeconds = 0 // see PutBackupScheduleRequest.Retention
-	return nil
 }
 
 // keepCell describes a schedule's retention, as in "24h,daily=30d".

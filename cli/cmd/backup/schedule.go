@@ -60,7 +60,7 @@ func scheduleClusterBackup(s *cmdutil.Session, c *cli.Context, location *backupL
 	}
 	existing, err := cluster.ListBackupSchedules(c.Context, &skeinv1.ListBackupSchedulesRequest{})
 	if err != nil {
-		return needsUpgrade(err)
+		return err
 	}
 	if old := replacedSchedule(existing.GetSchedules(), location.name, backupNamespace(s, c)); old != nil {
 		if keep, err = inheritFlags(c, old, keep); err != nil {
@@ -91,20 +91,18 @@ func scheduleClusterBackup(s *cmdutil.Session, c *cli.Context, location *backupL
 		Recipient: key.Recipient, EncryptedKey: key.Encrypted, KeyFingerprint: fingerprint, KeepChosen: new(c.IsSet("keep")),
 		PassphraseFile: passphrasePath(c),
 	}
-	if err := setCheckPercent(c, existing, req); err != nil {
+	if err := setCheckPercent(c, req); err != nil {
 		return err
 	}
-	if err := setRetention(existing, req, retention); err != nil {
-		return err
+	if retention != nil {
+		req.Retention = retention
+		req.KeepSeconds = 0 // see PutBackupScheduleRequest.Retention
 	}
 	out, err := cluster.PutBackupSchedule(c.Context, req)
 	if err != nil {
-		return needsUpgrade(err)
+		return err
 	}
 	s.Warn(out.GetNotices())
-	if c.Bool("incremental") && !out.GetSchedule().GetIncremental() {
-		s.Warn([]string{"the leader runs an earlier version, so this schedule writes full backups; run this command again after the upgrade"})
-	}
 	if bucket.SessionToken != "" {
 		s.Warn([]string{"AWS_SESSION_TOKEN is set; the backups will fail when these credentials expire"})
 	}
@@ -155,7 +153,7 @@ func backupSchedules(s *cmdutil.Session, c *cli.Context) (*client.Cluster, []*sk
 		return nil, nil, err
 	}
 	out, err := cluster.ListBackupSchedules(c.Context, &skeinv1.ListBackupSchedulesRequest{})
-	return cluster, out.GetSchedules(), needsUpgrade(err)
+	return cluster, out.GetSchedules(), err
 }
 
 func listBackupSchedules(s *cmdutil.Session, c *cli.Context) error {

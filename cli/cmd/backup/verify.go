@@ -2,7 +2,6 @@ package backup
 
 import (
 	"cmp"
-	"errors"
 	"fmt"
 	"io"
 	"os"
@@ -134,8 +133,6 @@ func (v *verification) allClaims() (err error) {
 		switch {
 		case v.c.Context.Err() != nil:
 			return v.c.Context.Err()
-		case errors.Is(err, errNoVerification):
-			return err
 		case connect.CodeOf(err) == connect.CodeNotFound: // the claim has no backup bucket
 		case err == nil && out.GetBackup() == nil && info.GetBackup() == nil:
 			fmt.Fprintf(v.Stderr, "%s: skipped: it has no backups\n", textutil.Sanitize(resource.ClaimName(info)))
@@ -155,8 +152,6 @@ func (v *verification) claim(namespace, name, id string) (*skeinv1.VerifyBackupR
 	return v.send(&skeinv1.VerifyBackupStart{Namespace: namespace, Claim: name, From: id, Identity: v.keys.Identity, Passphrase: v.keys.Passphrase})
 }
 
-var errNoVerification = clierr.Failed("upgrade every node", "the cluster runs a version that cannot verify backups")
-
 func (v *verification) send(start *skeinv1.VerifyBackupStart, archives ...io.Reader) (*skeinv1.VerifyBackupResponse, error) {
 	stream, err := v.cluster.VerifyBackup(v.c.Context)
 	if err != nil {
@@ -171,11 +166,7 @@ func (v *verification) send(start *skeinv1.VerifyBackupStart, archives ...io.Rea
 	if err != nil {
 		return nil, err
 	}
-	out, err := stream.CloseAndReceive()
-	if client.IsUnimplemented(err) {
-		return nil, errNoVerification
-	}
-	return out, err
+	return stream.CloseAndReceive()
 }
 
 // verifyFiles verifies a file, or a full archive followed by an incremental one.

@@ -69,9 +69,6 @@ func secondsFlag(c *cli.Context, name string) (int64, error) {
 func askLeader[Req, Resp any](ctx context.Context, call func(context.Context, Req) (Resp, error), req Req) (Resp, error) {
 	for start := time.Now(); ; {
 		resp, err := call(ctx, req)
-		if client.IsUnimplemented(err) {
-			return resp, clierr.Failed(`upgrade it over SSH with "skein cluster up HOST…"`, "the cluster runs a release before 0.4.0, which cannot upgrade or reboot itself")
-		}
 		if err == nil || ctx.Err() != nil || !client.IsTransient(err) || time.Since(start) > requestTimeout || !client.Sleep(ctx, operationPoll) {
 			return resp, err
 		}

@@ -45,17 +45,8 @@ func checkReplaceFlags(c *cli.Context) error {
 
 // replaceMirrorProcesses prints the plan, asks, and follows the replacement.
 func replaceMirrorProcesses(s *cmdutil.Session, c *cli.Context, api *client.Cluster, timeoutSeconds int64) error {
-	start := func(ctx context.Context, req *skeinv1.ReplaceMirrorProcessesRequest) (*skeinv1.OperationResponse, error) {
-		resp, err := api.ReplaceMirrorProcesses(ctx, req)
-		if client.IsUnimplemented(err) {
-			return nil, clierr.Failed(`upgrade it first with "skein cluster upgrade --package SOURCE"`,
-				"the cluster runs a release that cannot replace mirror processes")
-		}
-		return resp, err
-	}
-
 	req := &skeinv1.ReplaceMirrorProcessesRequest{Id: rand.Text(), TimeoutSeconds: timeoutSeconds, DryRun: true}
-	plan, err := askLeader(c.Context, start, req)
+	plan, err := askLeader(c.Context, api.ReplaceMirrorProcesses, req)
 	if err != nil {
 		return err
 	}
@@ -73,7 +64,7 @@ func replaceMirrorProcesses(s *cmdutil.Session, c *cli.Context, api *client.Clus
 	}
 
 	req.DryRun = false
-	started, err := askLeader(c.Context, start, req)
+	started, err := askLeader(c.Context, api.ReplaceMirrorProcesses, req)
 	if err != nil {
 		return err
 	}

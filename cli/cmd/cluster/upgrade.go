@@ -53,9 +53,14 @@ func runUpgrade(s *cmdutil.Session, c *cli.Context) error {
 		return err
 	}
 	api, err := s.Connect(c)
-	switch {
-	case err != nil:
+	if err != nil {
 		return err
+	}
+	if err := api.CheckRelease(c.Context); err != nil { // before the packages are downloaded
+		return err
+	}
+
+	switch {
 	case c.Bool("status"):
 		if err := showOperation(s, c, api, func(*skeinv1.OperationResponse) {}); err != nil {
 			return err

@@ -9,7 +9,7 @@ import (
 	"github.com/skein-dev/skein/cli/internal/clierr"
 	"github.com/skein-dev/skein/cli/internal/cmdutil"
 	"github.com/skein-dev/skein/cli/internal/dockerjournal"
-	"github.com/skein-dev/skein/cli/internal/project/placement"
+	"github.com/skein-dev/skein/cli/internal/project/live"
 	"github.com/skein-dev/skein/cli/internal/resource"
 	"github.com/skein-dev/skein/internal/docker/dockerproject"
 	"github.com/skein-dev/skein/internal/project/inplace"
@@ -40,7 +40,7 @@ func readDockerLink(ctx context.Context, cluster *client.Cluster) (dockerLink, e
 		}
 	}
 
-	link.placement, err = placement.Read(ctx, cluster, cluster.Namespace)
+	link.placement, err = live.PlacementOf(ctx, cluster, cluster.Namespace)
 	return link, err
 }
 

@@ -235,7 +235,7 @@ func dropNamespace(s *cmdutil.Session, c *cli.Context, cluster *client.Cluster, 
 
 	for _, kind := range append([]string{"statefulsets", "cronjobs", "pods", "persistentvolumeclaims"}, lifecycle.Kinds...) {
 		resp, err := cluster.Get(c.Context, &skeinv1.GetRequest{Kind: kind, Namespace: cluster.Namespace, LabelSelector: "!skein.dev/copy"})
-		if err != nil && !lifecycle.IsUnknownKind(kind, err) {
+		if err != nil {
 			return err
 		}
 		if len(resp.GetTable().GetRows()) > 0 {

@@ -7,7 +7,6 @@ import (
 
 	"github.com/skein-dev/skein/cli/internal/clierr"
 	"github.com/skein-dev/skein/cli/internal/cmdutil"
-	"github.com/skein-dev/skein/cli/internal/site"
 	"github.com/skein-dev/skein/cli/internal/spec"
 )
 
@@ -64,15 +63,6 @@ func createIngress(s *cmdutil.Session, c *cli.Context) error {
 	}
 	if len(ing.Spec.Rules) == 0 && ing.Spec.DefaultBackend == nil {
 		return clierr.MissingArg(c, "the --rule or --default-backend flag")
-	}
-	if format := c.String("output"); format == "" || format == "name" {
-		cluster, err := s.Connect(c)
-		if err != nil {
-			return err
-		}
-		if err := site.Require(c.Context, cluster); err != nil {
-			return err
-		}
 	}
 	return createObject(s, c, "ingress", ing)
 }

@@ -76,15 +76,6 @@ func deleteObjects(s *cmdutil.Session, c *cli.Context) error {
 		return err
 	}
 	wait.Disabled = wait.Disabled || !c.Bool("wait")
-	if policy == "Orphan" { // an older cluster would delete the dependents
-		probe, err := cluster.Delete(c.Context, &skeinv1.DeleteRequest{Namespace: cluster.Namespace, Propagation: policy})
-		if err != nil {
-			return err
-		}
-		if !probe.GetPropagationSupported() {
-			return fmt.Errorf("--cascade=%s requires all nodes to be upgraded; nothing was changed", c.String("cascade"))
-		}
-	}
 	request := &skeinv1.DeleteRequest{
 		Propagation: policy,
 		Namespace:   cluster.Namespace, LabelSelector: c.String("selector"), GraceSeconds: grace, IgnoreNotFound: c.Bool("ignore-not-found"),

@@ -4,8 +4,6 @@ package dns
 import (
 	"github.com/urfave/cli/v2"
 
-	"github.com/skein-dev/skein/cli/internal/client"
-	"github.com/skein-dev/skein/cli/internal/clierr"
 	"github.com/skein-dev/skein/cli/internal/cmdutil"
 )
 
@@ -78,12 +76,4 @@ skein dns takeover example.com --replace shop.example.com  move a live site`,
 			},
 		},
 	}
-}
-
-// needsUpgrade replaces the error of an agent that does not implement DNSService.
-func needsUpgrade(err error) error {
-	if !client.IsUnimplemented(err) {
-		return err
-	}
-	return clierr.Failed("upgrade every node", "the cluster runs a version that does not support DNS zones")
 }

@@ -93,7 +93,7 @@ func list(s *cmdutil.Session, c *cli.Context) error {
 	}
 	resp, err := cluster.ListZones(c.Context, &skeinv1.ListZonesRequest{})
 	if err != nil {
-		return needsUpgrade(err)
+		return err
 	}
 	zones := []listedZone{}
 	for _, z := range resp.GetZones() {

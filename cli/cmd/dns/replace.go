@@ -5,7 +5,6 @@ import (
 
 	"github.com/urfave/cli/v2"
 
-	"github.com/skein-dev/skein/cli/internal/client"
 	"github.com/skein-dev/skein/cli/internal/clierr"
 	"github.com/skein-dev/skein/cli/internal/cmdutil"
 	"github.com/skein-dev/skein/cli/internal/textutil"
@@ -28,9 +27,6 @@ func replace(s *cmdutil.Session, c *cli.Context) error {
 
 	return forEach(names, func(name string) error {
 		resp, err := cluster.ReplaceRecords(c.Context, &skeinv1.ReplaceRecordsRequest{Zone: c.Args().First(), Name: name})
-		if client.IsUnimplemented(err) {
-			return clierr.Failed("upgrade every node", "the cluster runs a version that does not support --replace")
-		}
 		if err != nil {
 			return err
 		}

@@ -98,7 +98,7 @@ func add(s *cmdutil.Session, c *cli.Context) error {
 		KeyAlgorithm: c.String("key-algorithm"), Settings: settings, Replace: c.Bool("replace"), DefaultNamespace: cluster.Namespace,
 	})
 	if err != nil {
-		return needsUpgrade(err)
+		return err
 	}
 	action := "added"
 	if resp.GetReplaced() {
@@ -126,7 +126,7 @@ func set(s *cmdutil.Session, c *cli.Context) error {
 	}
 	resp, err := cluster.UpdateZone(c.Context, &skeinv1.UpdateZoneRequest{Name: c.Args().First(), Settings: settings})
 	if err != nil {
-		return needsUpgrade(err)
+		return err
 	}
 	printChange(s, resp.GetZone(), "changed", resp.GetDeleted())
 	return nil

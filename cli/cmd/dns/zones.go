@@ -18,7 +18,7 @@ func forEach(names []string, do func(name string) error) error {
 	var failures []error
 	for _, name := range names {
 		if err := do(name); err != nil {
-			failures = append(failures, needsUpgrade(err))
+			failures = append(failures, err)
 		}
 	}
 	return clierr.Join(failures)
@@ -83,7 +83,7 @@ func test(s *cmdutil.Session, c *cli.Context) error {
 	if len(names) == 0 {
 		all, err := cluster.ListZones(c.Context, &skeinv1.ListZonesRequest{})
 		if err != nil {
-			return needsUpgrade(err)
+			return err
 		}
 		for _, z := range all.GetZones() {
 			names = append(names, z.GetName())

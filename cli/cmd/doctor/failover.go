@@ -6,7 +6,6 @@ import (
 	"slices"
 	"strings"
 
-	"connectrpc.com/connect/v2"
 	"github.com/urfave/cli/v2"
 
 	"github.com/skein-dev/skein/cli/internal/clierr"
@@ -44,9 +43,7 @@ func doctorFailover(s *cmdutil.Session, c *cli.Context) error {
 		req.Nodes = append(req.Nodes, strings.TrimPrefix(arg, "node/"))
 	}
 	resp, err := cluster.PredictFailover(c.Context, req)
-	if connect.CodeOf(err) == connect.CodeUnimplemented {
-		return clierr.Failed("upgrade all nodes", "the cluster runs an older version of skein that cannot predict a failover")
-	} else if err != nil {
+	if err != nil {
 		return err
 	}
 	if format == "json" {

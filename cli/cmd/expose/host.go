@@ -143,9 +143,6 @@ func exposeHosts(s *cmdutil.Session, c *cli.Context, ref *skeinv1.ObjectRef, obj
 	if err != nil {
 		return err
 	}
-	if err := site.Require(c.Context, cluster); err != nil {
-		return err
-	}
 	e, err := planExposure(s, c, ref, object, o)
 	if err != nil {
 		return err

@@ -47,7 +47,7 @@ func list(s *cmdutil.Session, c *cli.Context) error {
 	}
 	resp, err := cluster.ListNotifications(c.Context, &skeinv1.ListNotificationsRequest{})
 	if err != nil {
-		return needsUpgrade(err)
+		return err
 	}
 	targets := []listedTarget{}
 	silences := []listedSilence{}

@@ -4,8 +4,6 @@ package notify
 import (
 	"github.com/urfave/cli/v2"
 
-	"github.com/skein-dev/skein/cli/internal/client"
-	"github.com/skein-dev/skein/cli/internal/clierr"
 	"github.com/skein-dev/skein/cli/internal/cmdutil"
 )
 
@@ -72,12 +70,4 @@ skein notify silence note/backup --for 365d      a note of "skein status"`,
 			},
 		},
 	}
-}
-
-// needsUpgrade replaces the error of an agent that does not implement NotificationService.
-func needsUpgrade(err error) error {
-	if !client.IsUnimplemented(err) {
-		return err
-	}
-	return clierr.Failed("upgrade every node", "the cluster runs a version that does not support notifications")
 }

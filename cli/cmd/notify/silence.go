@@ -60,7 +60,7 @@ func setSilence(s *cmdutil.Session, c *cli.Context, d time.Duration) (*skeinv1.N
 		req.Object.Namespace = "" // in all namespaces
 	}
 	resp, err := cluster.SilenceNotifications(c.Context, req)
-	return resp.GetSilence(), needsUpgrade(err)
+	return resp.GetSilence(), err
 }
 
 func scope(x *skeinv1.NotificationSilenceInfo) string {

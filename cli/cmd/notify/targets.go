@@ -81,7 +81,7 @@ func addTarget(s *cmdutil.Session, c *cli.Context) error {
 	}
 	out, err := cluster.AddNotificationTarget(c.Context, req)
 	if err != nil {
-		return needsUpgrade(err)
+		return err
 	}
 	action := "added"
 	if out.GetReplaced() {
@@ -101,7 +101,7 @@ func testTargets(s *cmdutil.Session, c *cli.Context) error {
 	if len(names) == 0 {
 		all, err := cluster.ListNotifications(c.Context, &skeinv1.ListNotificationsRequest{})
 		if err != nil {
-			return needsUpgrade(err)
+			return err
 		}
 		for _, t := range all.GetTargets() {
 			names = append(names, t.GetName())
@@ -125,7 +125,7 @@ func resumeTargets(s *cmdutil.Session, c *cli.Context) error {
 	if len(names) == 0 {
 		all, err := cluster.ListNotifications(c.Context, &skeinv1.ListNotificationsRequest{})
 		if err != nil {
-			return needsUpgrade(err)
+			return err
 		}
 		for _, t := range all.GetTargets() {
 			if t.GetPaused() {
@@ -161,7 +161,7 @@ func forEach(s *cmdutil.Session, names []string, result string, do func(name str
 	var failures []error
 	for _, name := range names {
 		if err := do(name); err != nil {
-			failures = append(failures, needsUpgrade(err))
+			failures = append(failures, err)
 			continue
 		}
 		fmt.Fprintf(s.Text(), "notification target %s %s\n", textutil.Sanitize(name), result)

@@ -89,8 +89,6 @@ func callSession(ctx context.Context, transport http.RoundTripper, server, metho
 		return nil, client.Unreachable(server, err)
 	case resp.StatusCode == http.StatusOK:
 		return body, nil
-	case resp.StatusCode == http.StatusNotFound:
-		return nil, clierr.Failed("upgrade the node, or choose another with --server", "the version of skein on %s has no dashboard", server)
 	}
 	failure := struct {
 		Message string `json:"message"`

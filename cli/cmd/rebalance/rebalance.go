@@ -2,7 +2,6 @@
 package rebalance
 
 import (
-	"connectrpc.com/connect/v2"
 	"github.com/urfave/cli/v2"
 
 	"github.com/skein-dev/skein/cli/internal/client"
@@ -48,11 +47,7 @@ func run(s *cmdutil.Session, c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	err = rebalance.Run(c.Context, s, cluster, req)
-	if connect.CodeOf(err) == connect.CodeUnimplemented {
-		return clierr.Failed("upgrade all nodes", "the cluster runs an older version of skein that cannot rebalance")
-	}
-	return err
+	return rebalance.Run(c.Context, s, cluster, req)
 }
 
 // selectWorkloads connects to the cluster, and adds the namespace or the named workloads to req.

@@ -36,7 +36,7 @@ func abortTrial(s *cmdutil.Session, c *cli.Context) error {
 	historyHint := `"skein rollout history -n ` + project + `" lists the releases to which an undo can return`
 	current, err := releasewatch.Current(c.Context, cluster, project)
 	if err != nil {
-		return explainNoRuns(err)
+		return err
 	}
 	if current.GetTrial() == nil || current.GetId() == "" { // a request without an ID takes the project down
 		return clierr.Failed("to abort the rollout of one service, name its Deployment; "+historyHint,

@@ -49,14 +49,6 @@ func connectToProject(s *cmdutil.Session, c *cli.Context) (*client.Cluster, erro
 	return cluster, nil
 }
 
-func explainOldLeader(err error) error {
-	if client.IsUnimplemented(err) {
-		return clierr.Failed(`name a Deployment and omit --data, or upgrade the cluster with "skein cluster upgrade"`,
-			"the cluster runs an older version that has no releases")
-	}
-	return err
-}
-
 // projectHistory lists the releases of a project, or describes one.
 func projectHistory(s *cmdutil.Session, c *cli.Context) error {
 	asJSON, err := cmdutil.WantJSON(c)
@@ -69,7 +61,7 @@ func projectHistory(s *cmdutil.Session, c *cli.Context) error {
 	}
 	resp, err := cluster.ListReleases(c.Context, &skeinv1.ListReleasesRequest{Namespace: cluster.Namespace})
 	if err != nil {
-		return explainOldLeader(err)
+		return err
 	}
 	s.WarnStale(resp.GetAgeMs(), "")
 	if !asJSON {

@@ -7,7 +7,6 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"github.com/skein-dev/skein/cli/internal/client"
-	"github.com/skein-dev/skein/cli/internal/clierr"
 	"github.com/skein-dev/skein/cli/internal/cmdutil"
 	"github.com/skein-dev/skein/cli/internal/job"
 	"github.com/skein-dev/skein/cli/internal/releasewatch"
@@ -52,7 +51,7 @@ func projectStatus(s *cmdutil.Session, c *cli.Context) error {
 	if last != nil {
 		printHeadline(last)
 	}
-	return explainNoRuns(err)
+	return err
 }
 
 // watches reports whether "rollout status" is to wait.
@@ -63,17 +62,10 @@ func watches(c *cli.Context) bool {
 	return c.IsSet("timeout")
 }
 
-func explainNoRuns(err error) error {
-	if client.IsUnimplemented(err) {
-		return clierr.Failed(`name a Deployment, or run "skein rollout history"`, "the cluster runs an older version that does not report the progress of a release")
-	}
-	return err
-}
-
 func printProjectStatus(ctx context.Context, s *cmdutil.Session, cluster *client.Cluster) error {
 	progress, err := releasewatch.Current(ctx, cluster, cluster.Namespace)
 	if err != nil {
-		return explainNoRuns(err)
+		return err
 	}
 
 	fmt.Fprintln(s.Text(), describeProgress(cluster.Namespace, progress))

@@ -48,7 +48,7 @@ func undo(s *cmdutil.Session, c *cli.Context) error {
 
 	u.plan, err = u.cluster.UndoRelease(client.Idempotent(c.Context), u.request)
 	if err != nil {
-		return explainOldLeader(err)
+		return err
 	}
 	if u.request.GetData() && (!c.Bool("quiet") || !c.Bool("yes")) {
 		u.printPlan(u.target(c.Context))
@@ -74,7 +74,6 @@ func undo(s *cmdutil.Session, c *cli.Context) error {
 	defer kills.Warn(c.Context, s)
 
 	u.request.Confirmed = u.plan
-	u.request.Discard = u.plan.GetDiscards() // a leader of release 0.5.0 keeps the data
 	if _, err := u.cluster.UndoRelease(client.Idempotent(c.Context), u.request); err != nil {
 		return err
 	}
@@ -191,9 +190,8 @@ func (u *undoOp) await(ctx context.Context, waiter *wait.Waiter) error {
 func (u *undoOp) awaitServices(ctx context.Context, waiter *wait.Waiter) error {
 	if u.request.GetDeployment() == "" {
 		opt := releasewatch.Options{Waiter: waiter, ID: u.request.GetId(), Undo: true, Warned: u.plan.GetWarnings()}
-		if _, err := releasewatch.Watch(ctx, opt); !client.IsUnimplemented(err) {
-			return err
-		}
+		_, err := releasewatch.Watch(ctx, opt)
+		return err
 	}
 
 	if warning := u.last.GetWarning(); warning != "" {

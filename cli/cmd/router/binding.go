@@ -59,7 +59,7 @@ func parseBinding(s *cmdutil.Session, c *cli.Context) (binding any, key string, 
 
 // storeHMACKey creates or replaces the Secret of the binding, and its namespace if necessary.
 func storeHMACKey(s *cmdutil.Session, c *cli.Context, key string) error {
-	cluster, err := connectTo(s, c)
+	cluster, err := s.Connect(c)
 	if err != nil {
 		return err
 	}

@@ -48,7 +48,7 @@ func runCA(s *cmdutil.Session, c *cli.Context) error {
 	if c.Args().Present() {
 		return clierr.UnexpectedArg(c, c.Args().First())
 	}
-	cluster, err := connectTo(s, c)
+	cluster, err := s.Connect(c)
 	if err != nil {
 		return err
 	}
@@ -85,7 +85,7 @@ func runRenew(s *cmdutil.Session, c *cli.Context) error {
 	case c.NArg() > 1:
 		return clierr.UnexpectedArg(c, c.Args().Get(1))
 	}
-	cluster, err := connectTo(s, c)
+	cluster, err := s.Connect(c)
 	if err != nil {
 		return err
 	}

@@ -38,7 +38,7 @@ func runLogs(s *cmdutil.Session, c *cli.Context) error {
 	if c.Args().Present() {
 		return clierr.Usage("select a node with --node", "unexpected argument %q", c.Args().First())
 	}
-	cluster, err := connectTo(s, c)
+	cluster, err := s.Connect(c)
 	if err != nil {
 		return err
 	}

@@ -14,7 +14,6 @@ import (
 	"github.com/skein-dev/skein/cli/internal/client"
 	"github.com/skein-dev/skein/cli/internal/cmdutil"
 	"github.com/skein-dev/skein/cli/internal/output"
-	"github.com/skein-dev/skein/cli/internal/site"
 	"github.com/skein-dev/skein/cli/internal/textutil"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
@@ -40,15 +39,6 @@ func NewCommand(s *cmdutil.Session) *cli.Command {
 			renewCommand(s),
 		},
 	}
-}
-
-// connectTo connects to a cluster that supports Ingresses.
-func connectTo(s *cmdutil.Session, c *cli.Context) (*client.Cluster, error) {
-	cluster, err := s.Connect(c)
-	if err != nil {
-		return nil, err
-	}
-	return cluster, site.Require(c.Context, cluster)
 }
 
 // read decodes a cluster-scoped object into out, and reports whether the object exists.
@@ -89,7 +79,7 @@ func runStatus(s *cmdutil.Session, c *cli.Context) error {
 	}
 	resp, err := cluster.ListRouters(c.Context, &skeinv1.ListRoutersRequest{})
 	if err != nil {
-		return site.Unsupported(err)
+		return err
 	}
 	s.WarnStale(resp.GetAgeMs(), resp.GetNote())
 	var rows [][]string

@@ -168,7 +168,7 @@ func hostName(arg string) string { return strings.ToLower(strings.TrimSuffix(arg
 
 // update merges the result of change into the Router's spec, and retries after a concurrent write.
 func update(s *cmdutil.Session, c *cli.Context, change func([]sharedHost) map[string]any) error {
-	cluster, err := connectTo(s, c)
+	cluster, err := s.Connect(c)
 	if err != nil {
 		return err
 	}

@@ -101,9 +101,7 @@ func removedJobError(ref *skeinv1.ObjectRef, err error) error {
 	if f.Code == clierr.ExitCanceled {
 		return &clierr.Failure{Message: "stopped waiting for " + resource.FormatRef(ref) + "; the Job was stopped and deleted because of --rm", Code: f.Code}
 	}
-	for _, suffix := range []string{"; the change was accepted", "; it stays accepted"} { // the second is from older nodes
-		f.Message, _, _ = strings.Cut(f.Message, suffix)
-	}
+	f.Message, _, _ = strings.Cut(f.Message, "; the change was accepted")
 	f.Message += "; the Job was stopped and deleted because of --rm"
 	f.Hint = ""
 	if f.Code == clierr.ExitNotConverged {

@@ -16,8 +16,8 @@ import (
 	"github.com/skein-dev/skein/cli/internal/clierr"
 	"github.com/skein-dev/skein/cli/internal/cmdutil"
 	"github.com/skein-dev/skein/cli/internal/output"
+	"github.com/skein-dev/skein/cli/internal/project"
 	"github.com/skein-dev/skein/cli/internal/project/convert"
-	"github.com/skein-dev/skein/cli/internal/project/oneoff"
 	"github.com/skein-dev/skein/cli/internal/projectflags"
 	"github.com/skein-dev/skein/cli/internal/releasewatch"
 	"github.com/skein-dev/skein/cli/internal/resource"
@@ -95,7 +95,7 @@ func templateToRun(s *cmdutil.Session, c *cli.Context, proj, name string) (*clie
 			if waited {
 				return templateToRun(s, c, proj, name)
 			}
-			object, err := oneoff.Prepare(c.Context, projectflags.Parse(s, c), cluster, m, name)
+			object, err := project.PrepareRun(c.Context, projectflags.Parse(s, c), cluster, m, name)
 			return cluster, object, err
 		}
 		ref = &skeinv1.ObjectRef{Kind: "deployment", Namespace: proj, Name: compose.Namespace(name)}

@@ -165,15 +165,6 @@ func withClaims(s *cmdutil.Session, c *cli.Context, cluster *client.Cluster, vol
 		}
 	}
 
-	thin := false
-	if slices.ContainsFunc(volumes, func(v spec.MountedVolume) bool { return v.Mirrored && !existing[v.Claim] }) {
-		version, err := cluster.Version(c.Context, &skeinv1.VersionRequest{})
-		if err != nil {
-			return nil, err
-		}
-		thin = version.GetVolumeKinds()
-	}
-
 	for _, v := range volumes {
 		if v.Shared && existing[v.Claim] {
 			if err := shareClaim(s, c, cluster, v.Claim); err != nil {
@@ -182,7 +173,7 @@ func withClaims(s *cmdutil.Session, c *cli.Context, cluster *client.Cluster, vol
 		}
 	}
 	warnProjectClaims(s, c, cluster, volumes, existing)
-	documents, err := claims(volumes, c.String("namespace"), existing, thin)
+	documents, err := claims(volumes, c.String("namespace"), existing, true)
 	return bytes.Join(append(documents, workload), []byte("\n---\n")), err
 }
 

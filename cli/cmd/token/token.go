@@ -95,12 +95,6 @@ func createToken(s *cmdutil.Session, c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	if response.GetNamespace() != namespace {
-		if _, err := cluster.RevokeToken(c.Context, &skeinv1.RevokeTokenRequest{Id: response.GetId()}); err != nil {
-			return fmt.Errorf("revoke token %s, which the cluster did not limit to a namespace: %w", response.GetId(), err)
-		}
-		return clierr.Failed("upgrade all nodes", "the cluster runs an older version of skein that cannot limit a token to a namespace")
-	}
 	access := ""
 	if role := c.String("role"); role != "" && role != roleMetrics {
 		if access, err = accessCommand(c.Context, cluster, response); err != nil {

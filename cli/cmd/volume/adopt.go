@@ -16,10 +16,10 @@ import (
 )
 
 // listUnknown returns the volumes on the nodes' disks that the cluster does not know. It returns none if
-// the cluster is older, or if the user may not list them.
+// the user may not list them.
 func listUnknown(ctx context.Context, cluster *client.Cluster) ([]*skeinv1.UnknownVolume, error) {
 	resp, err := cluster.ListUnknownVolumes(ctx, &skeinv1.ListUnknownVolumesRequest{})
-	if code := connect.CodeOf(err); code == connect.CodeUnimplemented || code == connect.CodePermissionDenied {
+	if connect.CodeOf(err) == connect.CodePermissionDenied {
 		return nil, nil
 	}
 	return resp.GetVolumes(), err

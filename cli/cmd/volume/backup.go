@@ -11,7 +11,6 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
-	"slices"
 	"strings"
 	"time"
 
@@ -145,7 +144,7 @@ func backupVolume(s *cmdutil.Session, c *cli.Context) error {
 	if dest == "" {
 		stopProgress := pollProgress(c.Context, s, "saving", func(ctx context.Context) (action string, done, total int64) {
 			req := &skeinv1.GetBackupProgressRequest{Namespace: ns, Claim: claim}
-			progress, _ := cluster.GetBackupProgress(ctx, req) // release 0.5.0 lacks the call
+			progress, _ := cluster.GetBackupProgress(ctx, req) // the backup reports its own errors
 			return "saving", progress.GetBytesRead(), progress.GetBytesTotal()
 		})
 		out, err := cluster.RunBackup(c.Context, &skeinv1.RunBackupRequest{Namespace: ns, Claim: claim, Full: c.Bool("full")})
@@ -185,7 +184,7 @@ func backupVolume(s *cmdutil.Session, c *cli.Context) error {
 		if err != nil {
 			return err
 		}
-		warnSaved(s, c, claim, saved)
+		s.Warn(saved.GetNotices())
 		printSavedOthers(s.Stderr, "the backup", saved)
 		return savedDamageError(saved)
 	}
@@ -208,7 +207,7 @@ func backupVolume(s *cmdutil.Session, c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	warnSaved(s, c, claim, saved)
+	s.Warn(saved.GetNotices())
 	fmt.Fprintf(s.Text(), "%s contains %s as of %s: %s, %s\n", dest, textutil.Sanitize(claim), time.UnixMilli(saved.GetMomentUnixMs()).UTC().Format(time.RFC3339), textutil.Files(saved.GetFiles()), bytesize.BinaryWithUnit(saved.GetBytes()))
 	printSavedOthers(s.Text(), dest, saved)
 	return savedDamageError(saved)
@@ -218,35 +217,6 @@ func printSavedOthers(w io.Writer, file string, saved *skeinv1.SavedVolume) {
 	for _, other := range saved.GetOthers() {
 		_, name, _ := strings.Cut(other.GetClaim(), "/")
 		fmt.Fprintf(w, "%s also contains %s, from the same point in time: %s, %s\n", file, textutil.Sanitize(name), textutil.Files(other.GetFiles()), bytesize.BinaryWithUnit(other.GetBytes()))
-	}
-}
-
-// warnSaved prints the warnings for a backup. An older agent saves a single claim and does not warn
-// that the claim's Pods use other claims, so warnSaved looks those up itself.
-func warnSaved(s *cmdutil.Session, c *cli.Context, claim string, saved *skeinv1.SavedVolume) {
-	s.Warn(saved.GetNotices())
-	if len(saved.GetGroup()) > 0 {
-		return
-	}
-	list, err := s.Cluster.ListVolumes(c.Context, &skeinv1.ListVolumesRequest{Namespace: s.Cluster.Namespace})
-	if err != nil {
-		return // the backup itself succeeded
-	}
-	var pods, others []string
-	for _, v := range list.GetVolumes() {
-		if v.GetClaim() == claim {
-			pods = append(pods, v.GetPods()...)
-		}
-	}
-	for _, v := range list.GetVolumes() {
-		if v.GetClaim() != claim && v.GetMine() && slices.ContainsFunc(v.GetPods(), func(pod string) bool { return slices.Contains(pods, pod) }) {
-			others = append(others, v.GetClaim())
-		}
-	}
-	if len(others) > 0 {
-		s.Warn([]string{fmt.Sprintf("only %s was saved, but its Pods also use %s, and backups from different times may be "+
-			"inconsistent; upgrade the agent to back up the claims together",
-			claim, strings.Join(others, ", "))})
 	}
 }
 

@@ -78,11 +78,7 @@ func prepareImport(s *cmdutil.Session, c *cli.Context) (*importTarget, error) {
 			t.local = &dir
 		}
 	}
-	skipsHoles, err := localfiles.Supported(c.Context, cluster)
-	if err != nil {
-		return nil, err
-	}
-	t.about = volumearchive.About{Moment: s.Now(), SkipsHoles: skipsHoles}
+	t.about = volumearchive.About{Moment: s.Now()}
 	err = t.describeClaim(c)
 	if declared {
 		t.growHint = "set a larger size with x-skein: {size: SIZE} on a named volume in the Compose file"

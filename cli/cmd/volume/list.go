@@ -10,7 +10,6 @@ import (
 	"connectrpc.com/connect/v2"
 	"github.com/urfave/cli/v2"
 
-	"github.com/skein-dev/skein/cli/internal/client"
 	"github.com/skein-dev/skein/cli/internal/clierr"
 	"github.com/skein-dev/skein/cli/internal/cmdutil"
 	"github.com/skein-dev/skein/cli/internal/listing"
@@ -45,9 +44,6 @@ func listVolumes(s *cmdutil.Session, c *cli.Context) error {
 	if connect.CodeOf(err) == connect.CodePermissionDenied && request.GetNamespace() == "" && !c.Bool("all-namespaces") {
 		request.Namespace = cluster.Namespace // the user may be limited to this namespace
 		resp, err = cluster.ListVolumes(c.Context, request)
-	}
-	if client.IsUnimplemented(err) {
-		return listing.ListKind(s, c, "persistentvolumes")
 	}
 	if err != nil {
 		return err

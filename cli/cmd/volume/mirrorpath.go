@@ -124,15 +124,6 @@ func mirrorPaths(s *cmdutil.Session, c *cli.Context) error {
 }
 
 func checkMayMove(ctx context.Context, cluster *client.Cluster) error {
-	version, err := cluster.Version(ctx, &skeinv1.VersionRequest{})
-	if err != nil {
-		return err
-	}
-	if !version.GetPlacesProjects() {
-		return clierr.Failed(`upgrade all nodes; "skein get nodes -o wide" shows their versions`,
-			"a path cannot be converted while a node has a version before 0.7.0")
-	}
-
 	allowed, err := placement.MayWrite(ctx, cluster)
 	if err != nil || allowed {
 		return err
@@ -284,7 +275,7 @@ func (m *pathMover) move(ctx context.Context) error {
 	if m.waiter.Disabled {
 		return wait.UntilAccepted(ctx, m.Session, subject, "converting", m.waiter, open)
 	}
-	before, err := placement.Read(ctx, m.cluster, m.namespace)
+	before, err := live.PlacementOf(ctx, m.cluster, m.namespace)
 	if err != nil {
 		return err
 	}
@@ -298,7 +289,7 @@ func (m *pathMover) move(ctx context.Context) error {
 	}
 
 	// The data may have moved although a service or a mirror is not ready.
-	after, err := placement.Read(ctx, m.cluster, m.namespace)
+	after, err := live.PlacementOf(ctx, m.cluster, m.namespace)
 	if err != nil || after == nil || after.Status.Move == nil {
 		return clierr.Join([]error{moveErr, err})
 	}

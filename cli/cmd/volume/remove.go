@@ -40,9 +40,6 @@ func removeVolumes(s *cmdutil.Session, c *cli.Context) error {
 	var failures []error
 	for _, name := range names { // one at a time, so that a failure does not block the others
 		resp, err := cluster.RemoveVolumes(c.Context, &skeinv1.RemoveVolumesRequest{Namespace: cluster.Namespace, Claims: []string{name}, Now: c.Bool("now")})
-		if client.IsUnimplemented(err) {
-			err = clierr.Failed(`run "skein delete pvc `+name+`", then "skein delete pv NAME" with the volume name from "skein volume ls"`, "the leader runs an older version that cannot delete a claim and its data in one step")
-		}
 		if connect.CodeOf(err) == connect.CodeNotFound {
 			err = target.SuggestClaim(s, c, cluster, err, name)
 		}
@@ -68,9 +65,6 @@ func removeRemains(s *cmdutil.Session, c *cli.Context, cluster *client.Cluster, 
 		return clierr.Usage("", "--remains cannot be used with --now; data left by a failover is always deleted immediately")
 	}
 	_, err = cluster.RemoveRemains(c.Context, &skeinv1.RemoveRemainsRequest{Namespace: cluster.Namespace, Claim: claim, Node: node})
-	if client.IsUnimplemented(err) {
-		err = clierr.Failed("upgrade the leader, or wait: the data is deleted after seven days", "the leader runs an older version that does not support --remains")
-	}
 	if err != nil {
 		return err
 	}

@@ -10,7 +10,6 @@ import (
 
 	"github.com/urfave/cli/v2"
 
-	"github.com/skein-dev/skein/cli/internal/client"
 	"github.com/skein-dev/skein/cli/internal/clierr"
 	"github.com/skein-dev/skein/cli/internal/cmdutil"
 	"github.com/skein-dev/skein/cli/internal/encryption"
@@ -72,7 +71,6 @@ func restoreVolume(s *cmdutil.Session, c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	groupFile := false
 	if len(archives) > 0 {
 		file, err := grouparchive.NewReader(archives[0])
 		if err != nil {
@@ -82,7 +80,6 @@ func restoreVolume(s *cmdutil.Session, c *cli.Context) error {
 			return err
 		}
 		archives[0] = file.File()
-		groupFile = len(file.Others) > 0
 	}
 	start := &skeinv1.RestoreVolumeStart{
 		Namespace: ns, Claim: c.Args().First(), From: from, Replace: c.Bool("replace"), Node: c.String("node"), Archives: int32(len(archives)),
@@ -100,13 +97,8 @@ func restoreVolume(s *cmdutil.Session, c *cli.Context) error {
 		return op.interruptedError(c.Context)
 	}
 	if err != nil {
-		switch f := clierr.From(err); {
-		case f.Code == clierr.ExitUnsafe:
+		if f := clierr.From(err); f.Code == clierr.ExitUnsafe {
 			f.Hint = "if the node is powered off and will stay off: " + confirmedRestore(c)
-			return f
-		case f.Code == clierr.ExitFailed && f.Hint == "" && groupFile && versionDiffers(c.Context, cluster, s.Version):
-			f.Hint = "older versions cannot read a backup of several claims: upgrade the cluster, or extract " +
-				"each claim as described in docs/reference/backups.md in the manual"
 			return f
 		}
 		return err
@@ -132,12 +124,6 @@ func confirmedRestore(c *cli.Context) string {
 		}
 	}
 	return strings.Join(append(words, "--replace --node-is-off"), " ")
-}
-
-// versionDiffers reports whether the cluster runs a different version than the CLI.
-func versionDiffers(ctx context.Context, cluster *client.Cluster, version string) bool {
-	resp, err := cluster.Version(ctx, &skeinv1.VersionRequest{})
-	return err == nil && resp.GetVersion() != version
 }
 
 // run performs the restore. size is that of the archives, or 0 if it is unknown.

@@ -48,7 +48,7 @@ func (r *restoreOp) showUpload(archives []io.Reader, total int64) (erase func())
 func (r *restoreOp) showDownload(ctx context.Context) (stop func()) {
 	return pollProgress(ctx, r.session, "restoring "+r.claim, func(ctx context.Context) (action string, done, total int64) {
 		req := &skeinv1.GetRestoreProgressRequest{Namespace: r.cluster.Namespace, Claim: r.claim}
-		progress, _ := r.cluster.GetRestoreProgress(ctx, req) // release 0.5.0 lacks the call
+		progress, _ := r.cluster.GetRestoreProgress(ctx, req) // the restore reports its own errors
 		return "restoring " + progress.GetClaim(), progress.GetDoneBytes(), progress.GetTotalBytes()
 	})
 }

@@ -90,10 +90,10 @@ func (r *revertOp) confirm(c *cli.Context) error {
 		Namespace: r.cluster.Namespace, Claim: r.claim, Name: r.name, Discard: c.Bool(cmdutil.DiscardNewerData),
 	})
 	if err != nil {
-		return explainOldLeader(err)
+		return err
 	}
 	r.snapshotID = plan.GetSnapshotId()
-	r.discards = plan.GetDiscards() // a leader of release 0.5.0 keeps the data
+	r.discards = plan.GetDiscards()
 
 	if !c.Bool("quiet") || !c.Bool("yes") {
 		r.printPlan(plan)

@@ -74,7 +74,7 @@ func runSnapshot(s *cmdutil.Session, c *cli.Context) error {
 	case c.Bool("skip-for-resync"):
 		run = skipResyncSnapshot
 	}
-	return explainOldLeader(run(s, c, cluster, claim))
+	return run(s, c, cluster, claim)
 }
 
 // misplacedName recognizes the arguments "CLAIM NAME" and "CLAIM@NAME" for a new snapshot. name is
@@ -135,16 +135,6 @@ func checkSnapshotFlags(c *cli.Context) error {
 	return nil
 }
 
-const upgradeHint = `run "skein cluster upgrade --help" to see how to upgrade the cluster`
-
-// explainOldLeader rewords the error of a leader that lacks the snapshot API.
-func explainOldLeader(err error) error {
-	if client.IsUnimplemented(err) {
-		return clierr.Failed(upgradeHint, "the leader runs an older version that has no snapshots of volumes")
-	}
-	return err
-}
-
 func takeSnapshot(s *cmdutil.Session, c *cli.Context, cluster *client.Cluster, claim string) error {
 	waiter, err := wait.New(s, c, cluster)
 	if err != nil {
@@ -176,9 +166,6 @@ func takeSnapshot(s *cmdutil.Session, c *cli.Context, cluster *client.Cluster, c
 
 func keepSnapshot(s *cmdutil.Session, c *cli.Context, cluster *client.Cluster, claim string) error {
 	resp, err := cluster.KeepVolumeSnapshot(c.Context, &skeinv1.KeepVolumeSnapshotRequest{Namespace: cluster.Namespace, Claim: claim, Name: c.String("keep")})
-	if client.IsUnimplemented(err) {
-		return clierr.Failed(upgradeHint, "the leader runs an older version that does not support --keep")
-	}
 	if err != nil {
 		return err
 	}

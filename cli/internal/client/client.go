@@ -12,12 +12,12 @@ import (
 	"net"
 	"net/http"
 	"net/url"
+	"slices"
 	"strings"
 	"syscall"
 	"time"
 
 	"connectrpc.com/connect/v2"
-	"connectrpc.com/connect/v2/connectgzip"
 	"connectrpc.com/connect/v2/connecthttp"
 
 	"github.com/skein-dev/skein/cli/internal/clierr"
@@ -71,6 +71,7 @@ type Cluster struct {
 	Namespace    string
 	target       Target
 	repeater     *repeater                      // shared by copies of the Cluster; nil disables repetition
+	formats      *formatGuard                   // shared by copies of the Cluster
 	redial       func(Target) (*Cluster, error) // calls Dial with the same other arguments
 }
 
@@ -97,9 +98,12 @@ func Dial(target Target, command string, interceptors ...connect.ClientIntercept
 	result := &Cluster{Server: target.GetServer(), ActiveServer: link.server, Namespace: target.GetNamespace(), target: target}
 	result.redial = func(other Target) (*Cluster, error) { return Dial(other, command, interceptors...) }
 	result.repeater = &repeater{notify: target.Retrying}
-	link.transport = observingTransport{link.transport, result.repeater}
-	client := newClient(link, target.GetToken(), append(interceptors, result.repeater.intercept, commandHeader(command))...)
+	result.formats = &formatGuard{}
+	link.transport = formatTransport{observingTransport{link.transport, result.repeater}, result.formats}
+	all := slices.Concat([]connect.ClientInterceptor{result.formats.intercept}, interceptors)
+	client := newClient(link, target.GetToken(), append(all, result.repeater.intercept, commandHeader(command))...)
 	result.ClusterServiceClient = skeinv1connect.NewClusterServiceClient(client)
+	result.formats.version = result.Version
 	result.InsideServiceClient = skeinv1connect.NewInsideServiceClient(client)
 	result.ImageServiceClient = skeinv1connect.NewImageServiceClient(client)
 	result.RolloutServiceClient = skeinv1connect.NewRolloutServiceClient(client)
@@ -150,8 +154,8 @@ func newLink(target Target) (link, error) {
 
 func newClient(l link, token string, interceptors ...connect.ClientInterceptor) *connect.Client {
 	transport := connecthttp.NewTransport(&http.Client{Transport: busyTransport{l.transport}}, l.base,
-		connecthttp.WithReadMaxBytes(0),                                         // list responses grow with the cluster
-		connecthttp.WithCompressors(new(rpczstd.Compressor), connectgzip.New()), // release 0.4.0 has only gzip
+		connecthttp.WithReadMaxBytes(0), // list responses grow with the cluster
+		connecthttp.WithCompressors(new(rpczstd.Compressor)),
 	)
 	return connect.NewClient(transport, append(interceptors, bearer(token), explainOutcome(l.server), explainTransport(l.server))...)
 }
@@ -295,7 +299,7 @@ func transportError(ctx context.Context, server string, err error) error {
 		return ctx.Err()
 	case errors.As(err, &connectErr) && connectErr.IsRemote():
 		return err
-	case IsUnimplemented(err): // an older cluster answers a service that it lacks with a plain 404
+	case IsUnimplemented(err): // a cluster answers a service that it lacks with a plain 404
 		return connect.NewError(connect.CodeUnimplemented, "the cluster does not support this request")
 	}
 	return Unreachable(server, err)

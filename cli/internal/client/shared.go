@@ -14,7 +14,7 @@ import (
 )
 
 // SharedServers returns the servers that do not depend on one node: the router's floating address,
-// and then the managed names. The result is empty if the cluster has no leader or an earlier release.
+// and then the managed names. The result is empty if the cluster has no leader.
 func (c *Cluster) SharedServers(ctx context.Context) ([]string, error) {
 	ctx, info := connect.NewClientContext(ctx)
 	info.RequestHeader().Set(apiservers.HeaderList, "true")

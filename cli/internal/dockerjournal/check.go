@@ -21,7 +21,7 @@ type Baseline struct {
 func TakeBaseline(ctx context.Context, cluster *client.Cluster, namespace string, check PageCheck) (Baseline, error) {
 	request := &skeinv1.TakeDockerBaselineRequest{Namespace: namespace, CheckPath: check.Path, CheckText: check.Text}
 	response, err := cluster.TakeDockerBaseline(client.Idempotent(ctx), request)
-	return Baseline{Ports: int(response.GetPorts()), Pages: int(response.GetPages()), Unchecked: response.GetUnchecked()}, explain(err)
+	return Baseline{Ports: int(response.GetPorts()), Pages: int(response.GetPages()), Unchecked: response.GetUnchecked()}, err
 }
 
 // A Verdict is the result of the check after a move.
@@ -61,5 +61,5 @@ func Judge(ctx context.Context, cluster *client.Cluster, namespaces []string, pr
 			}
 		}
 	})
-	return verdict, explain(err)
+	return verdict, err
 }

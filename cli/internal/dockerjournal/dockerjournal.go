@@ -25,17 +25,6 @@ import (
 // ErrConflict means that a record has changed since it was read.
 var ErrConflict error = clierr.Failed("run the command again", "another command has changed the state of the move")
 
-func isUnsupported(err error) bool { return connect.CodeOf(err) == connect.CodeUnimplemented }
-
-// explain replaces the error of a cluster that lacks the service.
-func explain(err error) error {
-	if !isUnsupported(err) {
-		return err
-	}
-	return clierr.Failed(`upgrade every node first; "skein get nodes -o wide" shows their versions`,
-		"a node runs an older version that cannot move projects from or to Docker")
-}
-
 // Locate returns the node on this host, if its agent sees the engine that info describes.
 func Locate(ctx context.Context, cluster *client.Cluster, info dockerengine.Info) (node string, _ error) {
 	bootID, err := os.ReadFile("/proc/sys/kernel/random/boot_id")
@@ -51,7 +40,7 @@ func Locate(ctx context.Context, cluster *client.Cluster, info dockerengine.Info
 			Hint:    "ask an administrator to run this command on the server", Code: clierr.ExitForbidden,
 		}
 	}
-	return response.GetNode(), explain(err)
+	return response.GetNode(), err
 }
 
 // Get returns the record of a namespace, or nil if there is none.
@@ -70,9 +59,6 @@ func List(ctx context.Context, cluster *client.Cluster) ([]*dockerproject.Projec
 
 func list(ctx context.Context, cluster *client.Cluster, namespace string) ([]*dockerproject.Project, error) {
 	response, err := cluster.ListDockerProjects(client.Idempotent(ctx), &skeinv1.ListDockerProjectsRequest{Namespace: namespace})
-	if isUnsupported(err) {
-		return nil, nil
-	}
 	if err != nil {
 		return nil, err
 	}
@@ -108,7 +94,7 @@ func Put(ctx context.Context, cluster *client.Cluster, projects ...*dockerprojec
 		return ErrConflict
 	}
 	if err != nil {
-		return explain(err)
+		return err
 	}
 
 	stored, err := decode(response.GetProjects())
@@ -144,9 +130,6 @@ func SetPhase(ctx context.Context, cluster *client.Cluster, phase dockerproject.
 // Forget deletes the record of a namespace, if there is one. Both sides can then run the project.
 func Forget(ctx context.Context, cluster *client.Cluster, namespace string) error {
 	_, err := cluster.DeleteDockerProject(client.Idempotent(ctx), &skeinv1.DeleteDockerProjectRequest{Namespace: namespace})
-	if isUnsupported(err) {
-		return nil
-	}
 	return err
 }
 
@@ -177,7 +160,7 @@ func Hold(ctx context.Context, cluster *client.Cluster, namespaces ...string) (r
 	}
 	if err != nil {
 		release()
-		return nil, explain(err)
+		return nil, err
 	}
 	return release, nil
 }

@@ -3,7 +3,6 @@ package dockerjournal
 import (
 	"context"
 	"errors"
-	"strings"
 	"testing"
 
 	"connectrpc.com/connect/v2"
@@ -30,18 +29,6 @@ func (s refusingService) PutDockerProjects(context.Context, *skeinv1.PutDockerPr
 
 func refusing(code connect.Code) *client.Cluster {
 	return &client.Cluster{DockerProjectServiceClient: refusingService{code: code}}
-}
-
-func TestOlderClusterHasNoRecordsAndRefusesAMove(t *testing.T) {
-	t.Parallel()
-	cluster := refusing(connect.CodeUnimplemented)
-
-	if p, err := Get(t.Context(), cluster, "shop"); p != nil || err != nil {
-		t.Errorf("Get = %v, %v", p, err)
-	}
-	if err := Put(t.Context(), cluster, &dockerproject.Project{}); err == nil || !strings.Contains(err.Error(), "older version") {
-		t.Errorf("Put = %v", err)
-	}
 }
 
 func TestFailedReadIsNoMissingRecord(t *testing.T) {

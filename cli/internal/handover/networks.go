@@ -14,7 +14,7 @@ import (
 // Networks returns the records from Docker of a project's networks, and of those with the other names.
 func Networks(ctx context.Context, cluster *client.Cluster, namespace string, others ...string) ([]composenet.Docker, error) {
 	stored, err := live.Network(ctx, cluster, namespace)
-	if client.IsUnimplemented(err) {
+	if client.IsUnimplemented(err) { // 0.7.0 lacks the call
 		return nil, nil
 	}
 	if err != nil {

@@ -371,9 +371,6 @@ func Run(s *cmdutil.Session, c *cli.Context, cluster *client.Cluster, requests [
 		if c.Bool("ignore-not-found") && errors.As(err, &connectErr) && connectErr.Code() == connect.CodeNotFound {
 			continue
 		}
-		if resource.IsUnknownKind(c, request.GetKind(), err) {
-			continue
-		}
 		if err != nil {
 			if len(requests) == 1 || client.IsTransient(err) || c.Context.Err() != nil {
 				return err
@@ -387,9 +384,6 @@ func Run(s *cmdutil.Session, c *cli.Context, cluster *client.Cluster, requests [
 	if len(responses) > 0 {
 		worst := stalest(responses)
 		s.WarnStale(worst.GetAgeMs(), worst.GetNote())
-		if l.table() && lacksLabels(responses[0].GetTable().GetColumns(), answered[0]) {
-			fmt.Fprintln(s.Stderr, "warning: the leader runs an older version that cannot show labels")
-		}
 		if err := l.sort(c.Context, cluster, responses, answered); err != nil {
 			return err
 		}
@@ -429,14 +423,6 @@ func labelColumns(c *cli.Context) []string {
 		keys = append(keys, strings.Split(text, ",")...)
 	}
 	return keys
-}
-
-// lacksLabels reports whether an older server returned a table without the requested label columns.
-func lacksLabels(columns []string, request *skeinv1.GetRequest) bool {
-	if keys := request.GetLabelColumns(); len(keys) > 0 && !slices.Contains(columns, strings.ToUpper(path.Base(keys[0]))) {
-		return true
-	}
-	return request.GetShowLabels() && !slices.Contains(columns, "LABELS")
 }
 
 // stalest returns the oldest response. An unknown age counts as oldest.

@@ -20,7 +20,7 @@ import (
 func Edits(ctx context.Context, checker Checker, copies []compose.LocalCopy) ([]*skeinv1.LocalFiles, error) {
 	var edits []*skeinv1.LocalFiles
 	for _, dir := range copies {
-		edit, _, err := checker.Compare(ctx, dir)
+		edit, err := checker.compare(ctx, dir)
 		if err != nil {
 			return nil, err
 		}
@@ -43,19 +43,19 @@ type Checker struct {
 	DryRun  bool // record nothing in the claims
 }
 
-// Compare returns the edit of a claim, or nil if it needs none, and the index that it has recorded.
+// compare returns the edit of a claim, or nil if it needs none.
 // An edit that cannot be copied is not returned, so it stays pending and the next apply warns again.
-func (c Checker) Compare(ctx context.Context, dir compose.LocalCopy) (*skeinv1.LocalFiles, Index, error) {
+func (c Checker) compare(ctx context.Context, dir compose.LocalCopy) (*skeinv1.LocalFiles, error) {
 	local, err := Read(dir)
 	if err != nil {
 		if !errors.Is(err, fs.ErrNotExist) {
 			c.Warn(dir, "", "cannot be checked for changes: %s", err)
 		}
-		return nil, nil, nil
+		return nil, nil
 	}
 	recorded, exists, err := readRecorded(ctx, c.Cluster, dir.Claim)
 	if !exists {
-		return nil, nil, err
+		return nil, err
 	}
 
 	if dir.Recovered && recorded.Checksum == "" {
@@ -63,7 +63,7 @@ func (c Checker) Compare(ctx context.Context, dir compose.LocalCopy) (*skeinv1.L
 	}
 	if blocked := findObstacle(ctx, c.Cluster, dir, recorded, local); blocked != nil {
 		c.Warn(dir, blocked.hint, "has changed, but was not copied into volume %s: %s", dir.Claim, blocked.reason)
-		return nil, nil, nil
+		return nil, nil
 	}
 
 	changed, deleted := fileindex.Changes(recorded.Index, local.Index)
@@ -77,11 +77,11 @@ func (c Checker) Compare(ctx context.Context, dir compose.LocalCopy) (*skeinv1.L
 		if recorded.Checksum != local.Checksum {
 			c.Warn(dir, CopyHint(dir), "may have changed since volume %s got its files, but the volume was not updated", dir.Claim)
 		}
-		return edit, nil, nil
+		return edit, nil
 	case !local.complete:
 		edit.Checksum, err = c.checkUnindexed(ctx, dir, recorded, local)
 		if err != nil {
-			return nil, nil, err
+			return nil, err
 		}
 	case len(deleted) > 0 && recorded.Checksum != local.Checksum:
 		const hint = `to delete files from the volume, use "skein exec"; keep those that the service writes`
@@ -89,9 +89,9 @@ func (c Checker) Compare(ctx context.Context, dir compose.LocalCopy) (*skeinv1.L
 	}
 
 	if edit.GetChecksum() == recorded.Checksum && len(changed) == 0 {
-		return nil, nil, nil
+		return nil, nil
 	}
-	return edit, recorded.Index, nil
+	return edit, nil
 }
 
 // IsEdited reports whether local files have changed since their claim received them. It returns false

@@ -35,17 +35,12 @@ type JobFiles struct {
 	local   map[string]Index // by claim; filled on demand
 }
 
-// NewJobFiles returns a JobFiles for the local files of a project, or nil if it has none. It also
-// returns nil unless the cluster is Supported, because a Job may otherwise start without its files.
-func NewJobFiles(ctx context.Context, cluster *client.Cluster, copies []compose.LocalCopy) (*JobFiles, error) {
+// NewJobFiles returns a JobFiles for the local files of a project, or nil if it has none.
+func NewJobFiles(cluster *client.Cluster, copies []compose.LocalCopy) *JobFiles {
 	if len(copies) == 0 {
-		return nil, nil
+		return nil
 	}
-	supported, err := Supported(ctx, cluster)
-	if !supported {
-		return nil, err
-	}
-	return newJobFiles(cluster, copies), nil
+	return newJobFiles(cluster, copies)
 }
 
 func newJobFiles(cluster *client.Cluster, copies []compose.LocalCopy) *JobFiles {

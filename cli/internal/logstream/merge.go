@@ -11,7 +11,6 @@ import (
 
 	"github.com/skein-dev/skein/cli/internal/archive"
 	"github.com/skein-dev/skein/cli/internal/client"
-	"github.com/skein-dev/skein/cli/internal/clierr"
 	"github.com/skein-dev/skein/cli/internal/cmdutil"
 	"github.com/skein-dev/skein/cli/internal/textutil"
 	"github.com/skein-dev/skein/cli/internal/wait"
@@ -90,9 +89,6 @@ func (m *Merger) Follow(ctx context.Context, cluster *client.Cluster, request *s
 				return errors.Join(m.W.Flush(), err)
 			}
 			alive()
-			if (request.GetGrep() != "" || request.GetUntilMs() > 0) && !message.GetFiltered() {
-				return clierr.Failed("upgrade all nodes", "the cluster runs an older version that does not support --grep or --until")
-			}
 			for _, entry := range append(message.GetBatch(), unbatched(message)...) {
 				if err := m.handle(entry); err != nil {
 					return err

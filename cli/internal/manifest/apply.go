@@ -64,9 +64,6 @@ func ApplyWith(ctx context.Context, s *cmdutil.Session, opt ApplyOptions, cluste
 			s.PrintResultAs(opt.Format, applied.GetObject(), applied.GetAction()+note)
 		}
 	}
-	if request.GetPruneSelector() != "" && !response.GetHeeded() {
-		fmt.Fprintln(s.Stderr, "warning: the leader runs an older version that does not support pruning")
-	}
 	if request.GetDryRun() {
 		for _, text := range response.GetNotes() {
 			if !opt.Wait.Quiet {
@@ -84,7 +81,7 @@ func (m *Manifest) Finish(ctx context.Context, s *cmdutil.Session, opt ApplyOpti
 	for _, applied := range results {
 		if applied.GetAction() == "pruned" {
 			pruned = append(pruned, applied)
-		} else if !m.Excused[resource.FormatRef(applied.GetObject())] {
+		} else {
 			present = append(present, applied)
 		}
 	}

@@ -37,7 +37,6 @@ type Manifest struct {
 	Project   *compose.Manifest
 	Documents []compose.Document
 	Warned    map[string]bool
-	Excused   map[string]bool // failed optional dependencies, which apply does not wait for
 	// Base identifies the accepted project that has supplied the digests. It is empty if that is unknown.
 	Base string
 	// Reconvert converts the same files for the cluster's present state. It keeps the images that were built.

@@ -35,7 +35,7 @@ func (m *Manifest) WarnSurvival(ctx context.Context, s *cmdutil.Session, cluster
 	defer cancel()
 	response, err := cluster.CheckSurvival(limited, request)
 	switch {
-	case client.IsUnimplemented(err), connect.CodeOf(err) == connect.CodePermissionDenied, ctx.Err() != nil:
+	case connect.CodeOf(err) == connect.CodePermissionDenied, ctx.Err() != nil:
 		return
 	case err != nil: // silence would mean that everything survives
 		s.Warn([]string{`could not check whether everything would survive the loss of a node; run "skein doctor failover"`})

@@ -13,14 +13,9 @@ import (
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
-const (
-	// Class is the name of the StorageClass. It is not "mirrored", so that a user's own class of that
-	// name stays as it is.
-	Class = "mirrored-default"
-	// Format is the first stored format in which the class can be automatic. Before it, each volume
-	// of the class reserves its claim's whole size.
-	Format = 14
-)
+// Class is the name of the StorageClass. It is not "mirrored", so that a user's own class of that name stays
+// as it is.
+const Class = "mirrored-default"
 
 const (
 	annotationDefault     = "storageclass.kubernetes.io/is-default-class"
@@ -105,21 +100,9 @@ type Client interface {
 	Patch(context.Context, *skeinv1.PatchRequest) (*skeinv1.PatchResponse, error)
 }
 
-const reservingWarning = "each new volume will reserve its claim's whole size on two nodes, " +
-	"because the cluster does not support thin volumes yet; " +
-	`upgrade every node, and run "skein volume mirror --default" again`
-
-// TurnOn makes Class a default class, and returns warnings for the user. A cluster before Format gets
-// the state Reserving, as it did from release 0.4.0.
+// TurnOn makes Class a default class, and returns warnings for the user.
 func TurnOn(ctx context.Context, c Client) (warnings []string, err error) {
 	warnings, err = put(ctx, c, On)
-
-	// Release 0.4.0 rejects the annotation as unknown, and later ones because of the format. Any other
-	// cause of these codes also fails the second attempt.
-	if code := connect.CodeOf(err); code == connect.CodeInvalidArgument || code == connect.CodeFailedPrecondition {
-		warnings, err = put(ctx, c, Reserving)
-		warnings = append(warnings, reservingWarning)
-	}
 	if err != nil {
 		return nil, err
 	}

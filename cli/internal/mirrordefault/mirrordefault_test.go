@@ -17,9 +17,8 @@ type annotations = map[string]string
 
 // A fakeCluster stores the annotations of StorageClasses.
 type fakeCluster struct {
-	classes map[string]annotations
-	// automaticErr rejects the annotation automatic, and writeErr every write.
-	automaticErr, writeErr error
+	classes  map[string]annotations
+	writeErr error // rejects every write
 }
 
 type fakeClass struct {
@@ -61,9 +60,6 @@ func (f *fakeCluster) merge(document []byte) error {
 	if f.writeErr != nil {
 		return f.writeErr
 	}
-	if f.automaticErr != nil && class.Metadata.Annotations[annotationAutomatic] != "" {
-		return f.automaticErr
-	}
 
 	merged := annotations{}
 	maps.Copy(merged, f.classes[class.Metadata.Name])
@@ -84,30 +80,21 @@ func (f *fakeCluster) wantState(t *testing.T, want State) {
 }
 
 func TestTurnOn(t *testing.T) {
-	unknown := connect.Errorf(connect.CodeInvalidArgument, "unknown annotation")
-	oldFormat := connect.Errorf(connect.CodeFailedPrecondition, "requires stored format 14")
-
 	for name, tt := range map[string]struct {
-		classes      map[string]annotations
-		automaticErr error
-		want         State
-		warning      string
+		classes map[string]annotations
+		want    State
+		warning string
 	}{
 		"no class":       {want: On},
 		"class of 0.4.0": {classes: map[string]annotations{Class: {annotationDefault: "true"}}, want: On},
 		"turned off":     {classes: map[string]annotations{Class: {annotationDefault: "false"}}, want: On},
-		"release 0.4.0":  {automaticErr: unknown, want: Reserving, warning: "will reserve"},
-		"during an upgrade": {
-			classes:      map[string]annotations{Class: {annotationDefault: "false"}},
-			automaticErr: oldFormat, want: Reserving, warning: "will reserve",
-		},
 		"another default class": {
 			classes: map[string]annotations{"nas": {annotationBetaDefault: "true"}, "slow": {annotationDefault: "false"}},
 			want:    On, warning: "storageclass/nas is a default class too",
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			f := &fakeCluster{classes: map[string]annotations{}, automaticErr: tt.automaticErr}
+			f := &fakeCluster{classes: map[string]annotations{}}
 			maps.Copy(f.classes, tt.classes)
 
 			warnings, err := TurnOn(t.Context(), f)
@@ -129,7 +116,7 @@ func TestTurnOnReturnsOtherErrors(t *testing.T) {
 		want    connect.Code
 	}{
 		"every class is rejected": {fakeCluster{writeErr: connect.Errorf(connect.CodeFailedPrecondition, "denied by a policy")}, connect.CodeFailedPrecondition},
-		"the leader is lost":      {fakeCluster{automaticErr: connect.Errorf(connect.CodeUnavailable, "no leader")}, connect.CodeUnavailable},
+		"the leader is lost":      {fakeCluster{writeErr: connect.Errorf(connect.CodeUnavailable, "no leader")}, connect.CodeUnavailable},
 	} {
 		t.Run(name, func(t *testing.T) {
 			f := &tt.cluster

@@ -8,7 +8,6 @@ import (
 	"github.com/skein-dev/skein/cli/internal/client"
 	"github.com/skein-dev/skein/cli/internal/manifest"
 	"github.com/skein-dev/skein/cli/internal/project/adapt"
-	"github.com/skein-dev/skein/cli/internal/project/legacy"
 	"github.com/skein-dev/skein/cli/internal/project/live"
 	"github.com/skein-dev/skein/cli/internal/project/network"
 	"github.com/skein-dev/skein/cli/internal/project/options"
@@ -30,9 +29,6 @@ func Apply(ctx context.Context, opt *options.Options, cluster *client.Cluster, m
 		// The Job of a one-shot service gets a new name whenever the service changes, so prune the
 		// old Jobs.
 		request.PruneSelector = compose.Component + "=" + compose.Once + "," + compose.PartOf + "=" + project.Project
-	}
-	if err := checkTrialOptions(ctx, opt, cluster, project); err != nil {
-		return err
 	}
 	isolation, err := preview.Plan(ctx, opt, cluster, project, request)
 	if err != nil {
@@ -87,13 +83,15 @@ func applyReserved(ctx context.Context, opt *options.Options, cluster *client.Cl
 
 	// The conversion has read the digests, the stored variables, the Jobs and the volumes. Another command
 	// has had time to change them during a wait or a build.
-	built := reserved.Granted && opt.Build
-	baseMoved := reserved.Base != "" && reserved.Base != m.Base
-	if queue.Waited() || built || baseMoved {
+	baseMoved := reserved.Granted && reserved.Base != m.Base
+	if queue.Waited() || opt.Build || baseMoved {
 		m, err = convertAgain(ctx, opt, cluster, m, request)
 		if err != nil {
 			return err
 		}
+	}
+	if !reserved.Granted {
+		reserved.Base = m.Base
 	}
 	if err := variables.CheckCurrent(ctx, opt, cluster, m.Project); err != nil {
 		return err
@@ -109,7 +107,7 @@ func applyReserved(ctx context.Context, opt *options.Options, cluster *client.Cl
 		}
 	}
 
-	if err := checkTrial(ctx, opt, cluster, m, request); err != nil {
+	if err := checkSubmission(ctx, opt, cluster, m, request, reserved); err != nil {
 		return err
 	}
 	checked, err := preflight.DryRun(ctx, opt, cluster, m, request, running)
@@ -138,13 +136,8 @@ func applyReserved(ctx context.Context, opt *options.Options, cluster *client.Cl
 	}
 	printStored(opt, m, append(stored, placed...))
 
-	if reserved.ByCluster {
-		r := &release{Session: opt.Session, opt: opt, cluster: cluster, reservation: reserved}
-		err = r.submit(ctx, m, checked.Request, checked.Obsolete)
-	} else {
-		err = legacy.Apply(ctx, opt, cluster, reserved, checked)
-	}
-	if err != nil {
+	r := &release{Session: opt.Session, opt: opt, cluster: cluster, reservation: reserved}
+	if err := r.submit(ctx, m, checked.Request, checked.Obsolete); err != nil {
 		return err
 	}
 

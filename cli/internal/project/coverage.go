@@ -5,8 +5,6 @@ import (
 	"slices"
 
 	"github.com/skein-dev/skein/cli/compose"
-	"github.com/skein-dev/skein/cli/internal/client"
-	"github.com/skein-dev/skein/cli/internal/clierr"
 	"github.com/skein-dev/skein/cli/internal/cmdutil"
 	"github.com/skein-dev/skein/cli/internal/project/options"
 	"github.com/skein-dev/skein/cli/internal/project/preflight"
@@ -18,27 +16,6 @@ import (
 // usesTrials reports whether an apply requests a trial, now or for automatic updates.
 func usesTrials(opt *options.Options, project *compose.Manifest) bool {
 	return opt.Trial || slices.ContainsFunc(project.Updates, func(rule compose.UpdateRule) bool { return rule.Mode == autoupdate.Auto })
-}
-
-// checkTrialOptions refuses the settings of a trial that an older leader would ignore.
-func checkTrialOptions(ctx context.Context, opt *options.Options, cluster *client.Cluster, project *compose.Manifest) error {
-	var key string
-	switch {
-	case !opt.Trial && len(project.Updates) == 0:
-		return nil
-	case project.Trial.Unisolated:
-		key = "x-skein.trial.isolate"
-	case project.Trial.CheckPath != "":
-		key = "x-skein.trial.check"
-	default:
-		return nil
-	}
-
-	version, err := cluster.Version(ctx, &skeinv1.VersionRequest{})
-	if err != nil || version.GetRehearses() {
-		return err
-	}
-	return clierr.Failed("upgrade all nodes, or remove the setting", "%s is not supported while some nodes run an older version; nothing was changed", key)
 }
 
 func coverageWarnings(project *compose.Manifest, coverage *skeinv1.UpdateCoverage) []string {

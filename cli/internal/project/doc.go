@@ -9,8 +9,8 @@
 //  5. Submit the release.
 //  6. Watch it and print its results (releasewatch).
 //
-// Package legacy replaces the last three steps where the leader cannot run the release. Package oneoff
-// serves "skein run", and lifecycle serves down and restart.
+// [PrepareRun] submits only the part of a project that "skein run" needs (oneoff). Package lifecycle serves
+// down and restart.
 //
 // No subpackage imports this package or the flag parser. Package projectflags parses their options.
 package project

@@ -16,6 +16,7 @@ import (
 	"github.com/skein-dev/skein/cli/internal/project/network"
 	"github.com/skein-dev/skein/cli/internal/project/options"
 	"github.com/skein-dev/skein/cli/internal/project/preflight"
+	"github.com/skein-dev/skein/cli/internal/project/reservation"
 	"github.com/skein-dev/skein/cli/internal/releasewatch"
 	"github.com/skein-dev/skein/cli/internal/resource"
 	"github.com/skein-dev/skein/cli/internal/textutil"
@@ -104,14 +105,27 @@ func describeRelease(ctx context.Context, opt *options.Options, cluster *client.
 	return nil
 }
 
-// requestPlan submits a dry run. The response is nil if the cluster does not run releases, or not for
-// this user. coverage may be nil.
-func requestPlan(ctx context.Context, opt *options.Options, cluster *client.Cluster, m *manifest.Manifest, request *skeinv1.ApplyRequest, coverage *skeinv1.TrialOptions) (*skeinv1.SubmitReleaseResponse, error) {
-	version, err := cluster.Version(ctx, &skeinv1.VersionRequest{})
-	if err != nil || !version.GetRunsReleases() {
-		return nil, err
+// checkSubmission returns the cluster's refusal of a trial, or of a release without a reservation. It changes
+// and prints nothing.
+func checkSubmission(ctx context.Context, opt *options.Options, cluster *client.Cluster, m *manifest.Manifest, request *skeinv1.ApplyRequest, reserved *reservation.Reservation) error {
+	if !opt.Trial && reserved.Granted {
+		return nil
 	}
+	defer discardWarnings(opt)()
 
+	submission, err := drySubmission(ctx, opt, cluster, m, request)
+	if err != nil {
+		return err
+	}
+	if _, err := cluster.SubmitRelease(client.Idempotent(ctx), submission); err != nil {
+		return m.Locate(err)
+	}
+	return nil
+}
+
+// requestPlan submits a dry run. The response is nil if the user may not submit the release. coverage may
+// be nil.
+func requestPlan(ctx context.Context, opt *options.Options, cluster *client.Cluster, m *manifest.Manifest, request *skeinv1.ApplyRequest, coverage *skeinv1.TrialOptions) (*skeinv1.SubmitReleaseResponse, error) {
 	submission, err := drySubmission(ctx, opt, cluster, m, request)
 	if err != nil {
 		return nil, err

@@ -48,15 +48,9 @@ func (r *release) submit(ctx context.Context, m *manifest.Manifest, request *ske
 	}
 
 	kills := lifecycle.WatchKills(ctx, r.cluster)
-	resp, err := r.cluster.SubmitRelease(client.Idempotent(ctx), submission)
+	resp, err := r.send(ctx, m, submission)
 	if err != nil {
-		return r.cancelIfInterrupted(ctx, m.Locate(err))
-	}
-	if resp.GetHeldBy() != "" {
-		return &reservation.BusyError{Owner: resp.GetHeldBy(), Hint: resp.GetHeldHint()}
-	}
-	if resp.GetBaseMoved() {
-		return &reservation.BusyError{Owner: "another release"}
+		return err
 	}
 
 	r.onTrial = resp.GetPlan().GetTrial()
@@ -80,6 +74,20 @@ func (r *release) submit(ctx context.Context, m *manifest.Manifest, request *ske
 		reportOutages()
 	}
 	return nil
+}
+
+// send returns a *reservation.BusyError if other work keeps the cluster from accepting a submission.
+func (r *release) send(ctx context.Context, m *manifest.Manifest, submission *skeinv1.SubmitReleaseRequest) (*skeinv1.SubmitReleaseResponse, error) {
+	resp, err := r.cluster.SubmitRelease(client.Idempotent(ctx), submission)
+	switch {
+	case err != nil:
+		return nil, r.cancelIfInterrupted(ctx, m.Locate(err))
+	case resp.GetHeldBy() != "":
+		return nil, &reservation.BusyError{Owner: resp.GetHeldBy(), Hint: resp.GetHeldHint()}
+	case resp.GetBaseMoved():
+		return nil, &reservation.BusyError{Owner: "another release"}
+	}
+	return resp, nil
 }
 
 // upload gives new volumes their data, sends the edited files, and returns the request for the release.

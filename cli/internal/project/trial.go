@@ -1,66 +1,30 @@
 package project
 
 import (
-	"context"
 	"fmt"
 
 	"github.com/skein-dev/skein/cli/compose"
-	"github.com/skein-dev/skein/cli/internal/client"
 	"github.com/skein-dev/skein/cli/internal/clierr"
-	"github.com/skein-dev/skein/cli/internal/manifest"
 	"github.com/skein-dev/skein/cli/internal/project/options"
 	"github.com/skein-dev/skein/cli/internal/project/reservation"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
-// CheckTrialSupport refuses --trial where no project can have one. It needs no conversion, so it comes
+// CheckTrialFlags refuses --trial where no project can have one. It needs no conversion, so it comes
 // before a build.
-func CheckTrialSupport(ctx context.Context, opt *options.Options) error {
-	if !opt.Trial {
-		return nil
-	}
-	if opt.Preview.SourceSet {
+func CheckTrialFlags(opt *options.Options) error {
+	if opt.Trial && opt.Preview.SourceSet {
 		return clierr.Usage("create the preview first", "--trial cannot be used with --data-from")
-	}
-
-	cluster, err := opt.Connect()
-	if err != nil {
-		return err
-	}
-	version, err := cluster.Version(ctx, &skeinv1.VersionRequest{})
-	if err != nil || version.GetRunsReleases() {
-		return err
-	}
-	return errNoTrials()
-}
-
-func errNoTrials() error {
-	return clierr.Failed("upgrade all nodes, or omit --trial", "--trial is not supported while some nodes run an older version; nothing was changed")
-}
-
-// checkTrialReservation refuses a trial that the leader would not run.
-func checkTrialReservation(opt *options.Options, reserved *reservation.Reservation) error {
-	if !opt.Trial {
-		return nil
-	}
-	if reserved.Denied {
-		return &clierr.Failure{Message: "--trial needs the edit role in the project's namespace; nothing was changed", Code: clierr.ExitForbidden}
-	}
-	if !reserved.ByCluster {
-		return errNoTrials()
 	}
 	return nil
 }
 
-// checkTrial returns the cluster's refusal of a trial, if any. It changes and prints nothing.
-func checkTrial(ctx context.Context, opt *options.Options, cluster *client.Cluster, m *manifest.Manifest, request *skeinv1.ApplyRequest) error {
-	if !opt.Trial {
-		return nil
+// checkTrialReservation refuses a trial that the leader would not run.
+func checkTrialReservation(opt *options.Options, reserved *reservation.Reservation) error {
+	if opt.Trial && !reserved.Granted {
+		return &clierr.Failure{Message: "--trial needs the edit role in the project's namespace; nothing was changed", Code: clierr.ExitForbidden}
 	}
-
-	defer discardWarnings(opt)()
-	_, err := PrintPlan(ctx, opt, cluster, m, request)
-	return err
+	return nil
 }
 
 // trialOptions returns nil without --trial.

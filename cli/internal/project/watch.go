@@ -31,8 +31,9 @@ func (r *release) watch(ctx context.Context, m *manifest.Manifest, results *resu
 	}
 	if resp.GetId() == "" {
 		err := m.Finish(ctx, r.Session, r.opt.Results, r.reservation.Wait, resp.GetApplied())
-		// An earlier release may have succeeded after all. If the call fails, the reservation expires.
-		_, _ = r.reservation.End(ctx, &skeinv1.RecordReleaseRequest{Outcome: r.reservation.Outcome(err)})
+		if err == nil {
+			r.reservation.Confirm(ctx)
+		}
 		return err
 	}
 

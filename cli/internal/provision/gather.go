@@ -22,6 +22,7 @@ import (
 	"github.com/skein-dev/skein/cli/internal/clierr"
 	"github.com/skein-dev/skein/cli/internal/release"
 	"github.com/skein-dev/skein/cli/internal/sshshell"
+	"github.com/skein-dev/skein/internal/protocol/compat"
 	"github.com/skein-dev/skein/internal/protocol/hostinfo"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
@@ -197,23 +198,20 @@ func (u *uploadProgress) Write(p []byte) (int, error) {
 	return len(p), nil
 }
 
-// errTooOld means that a skeind has no inspect command.
-var errTooOld error = clierr.Failed(`run "skein cluster up" with --package and version 0.4.0 or newer`, `this version of skeind does not support "skein cluster"`)
-
 // inspect runs "skeind inspect" with the host's settings, overridden by extra.
 func (h *host) inspect(ctx context.Context, extra map[string]string) error {
 	settings := maps.Clone(h.settings)
 	maps.Copy(settings, extra)
 	delete(settings, settingToken) // the checks do not need it, and sudo may log the script
 
-	const tooOld = 90
+	const tooOld = 90 // it has no inspect command
 	out, err := h.query(ctx, `
 		for name in $(env | sed -n 's/^\(SKEIN_[A-Z0-9_]*\)=.*/\1/p'); do unset "$name"; done
 		"$skeind" inspect --help >/dev/null 2>&1 || exit `+strconv.Itoa(tooOld)+"\n"+
 		"set -a\n"+sshshell.Assign(settings)+`"$skeind" inspect --running="$running"`,
 		map[string]string{"skeind": h.skeind, "running": strconv.FormatBool(h.running())})
 	if exit, ok := errors.AsType[*sshshell.ExitError](err); ok && exit.Code == tooOld {
-		return errTooOld
+		return client.RefuseOld(compat.Check(compat.Node, "skein", 0))
 	}
 	if err != nil {
 		return fmt.Errorf("check the host and its %s: %w", settingsFile, err)
@@ -319,7 +317,7 @@ func clusterNodes(ctx context.Context, hosts []*host) []node {
 }
 
 // activeOperation asks the cluster whether it is upgrading or rebooting its nodes, if a member needs
-// an upgrade. The result is empty if there is no answer, as from a release before 0.4.0.
+// an upgrade. The result is empty if there is no answer.
 func (s *survey) activeOperation(ctx context.Context) string {
 	i := slices.IndexFunc(s.hosts, func(h *host) bool {
 		file, _ := selectFile(h, s.release) // newPlan reports the error

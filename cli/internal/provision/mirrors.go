@@ -96,8 +96,6 @@ func (p *plan) planNewMirrors() {
 	switch {
 	case p.mirrors.declined:
 		p.mirrors.summary = notMirrored
-	case p.installsOldRelease():
-		p.mirrors.summary = notMirrored + "; mirroring needs a release after 0.4.0"
 	case slices.ContainsFunc(p.steps, (*step).cannotMirror):
 		p.mirrors.summary = notMirrored + ", because a host does not support mirroring; see the warnings"
 		p.warnOfMirrorProblems(p.steps)
@@ -127,10 +125,7 @@ func (p *plan) planExistingMirrors(s *survey) {
 		return
 	}
 
-	command := `run "skein volume mirror --default"`
-	if p.installsOldRelease() {
-		command = "upgrade to a release after 0.4.0 and " + command
-	}
+	const command = `run "skein volume mirror --default"`
 	if state == mirrordefault.Reserving {
 		p.mirrors.advice = "note: each new volume reserves its claim's whole size on two nodes\n" +
 			"hint: to let new volumes take only the space of their data, " + command + "\n"
@@ -140,16 +135,6 @@ func (p *plan) planExistingMirrors(s *survey) {
 	p.mirrors.advice = "note: volumes are not mirrored by default, so their Pods wait for a failed node\n" +
 		"hint: to mirror new volumes, " + command + `; "skein volume mirror --all -A" converts existing ones` + "\n"
 	p.warnOfMirrorProblems(p.steps)
-}
-
-// installsOldRelease reports whether a host will run a release without the automatic class.
-func (p *plan) installsOldRelease() bool {
-	return slices.ContainsFunc(p.steps, func(st *step) bool {
-		if st.file != nil {
-			return st.stagedFormat < mirrordefault.Format
-		}
-		return st.format < mirrordefault.Format
-	})
 }
 
 func (st *step) cannotMirror() bool { return st.report.MirrorProblem != "" }

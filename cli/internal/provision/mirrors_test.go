@@ -10,14 +10,6 @@ import (
 	"github.com/skein-dev/skein/cli/internal/mirrordefault"
 )
 
-// setFormat gives the package and the installed programs a stored format.
-func (w *world) setFormat(format int) {
-	for _, h := range w.hosts {
-		h.format = format
-		h.stagedFormat = format
-	}
-}
-
 // interruptCreation makes a the only node of a cluster whose default is pending.
 func (w *world) interruptCreation() {
 	w.enroll(w.a)
@@ -31,11 +23,10 @@ func (w *world) completeCluster(state mirrordefault.State) {
 	w.classes = &mirrordefault.Classes{State: state}
 }
 
-// planMirrorTest returns the plan for hosts of the current format, after setup has changed them.
+// planMirrorTest returns the plan after setup has changed the hosts.
 func planMirrorTest(t *testing.T, setup func(*world)) *plan {
 	t.Helper()
 	w := newWorld()
-	w.setFormat(mirrordefault.Format)
 	setup(w)
 	w.probe()
 
@@ -102,7 +93,6 @@ func TestPlanExplainsNewClusterWithoutMirrors(t *testing.T) {
 			w.hosts = w.hosts[:1]
 			w.a.report.MirrorProblem = "no fuse"
 		}, []string{"Volumes: directories without snapshots, because", "root@a: no fuse"}},
-		{"old package", func(w *world) { w.setFormat(13) }, []string{"needs a release after 0.4.0"}},
 		{"unsupported hosts", func(w *world) {
 			w.b.report.MirrorProblem = "no fuse"
 			w.c.report.MirrorProblem = "no mke2fs"
@@ -128,10 +118,6 @@ func TestPlanKeepsDefaultOfExistingCluster(t *testing.T) {
 		{"reserving", func(w *world) { w.completeCluster(mirrordefault.Reserving) }, []string{
 			`only the space of their data, run "skein volume mirror --default"`,
 		}},
-		{"old release", func(w *world) {
-			w.completeCluster(mirrordefault.Absent)
-			w.setFormat(13)
-		}, []string{"upgrade to a release after 0.4.0 and run"}},
 		{"unlisted nodes count", func(w *world) {
 			w.completeCluster(mirrordefault.Absent)
 			w.hosts = w.hosts[:1]

@@ -9,9 +9,11 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/skein-dev/skein/cli/internal/client"
 	"github.com/skein-dev/skein/cli/internal/clierr"
 	"github.com/skein-dev/skein/cli/internal/mirrordefault"
 	"github.com/skein-dev/skein/cli/internal/release"
+	"github.com/skein-dev/skein/internal/protocol/compat"
 	"github.com/skein-dev/skein/internal/protocol/hostinfo"
 	"github.com/skein-dev/skein/internal/storage/mirrorstate"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
@@ -114,7 +116,7 @@ func newPlan(s *survey) (*plan, []error) {
 		st.file, _ = selectFile(h, s.release) // checkSystem reported the error
 		p.steps = append(p.steps, st)
 	}
-	errs = slices.Concat(errs, p.findCluster(s), p.checkRanges(s), p.chooseAddresses(s, inspected))
+	errs = slices.Concat(errs, p.checkReleases(), p.findCluster(s), p.checkRanges(s), p.chooseAddresses(s, inspected))
 	if len(inspected) < len(s.hosts) { // the remaining decisions depend on every host
 		return nil, errs
 	}
@@ -190,6 +192,31 @@ func (p *plan) checkRanges(s *survey) []error {
 		}
 	}
 	return errs
+}
+
+// checkReleases refuses a plan that would run a release before compat.PreviousRelease, or upgrade a running
+// one past that release. A stopped agent may be of any release, because it starts with the package.
+func (p *plan) checkReleases() []error {
+	var errs []error
+	for _, st := range p.steps {
+		if err := st.checkRelease(); err != nil {
+			errs = append(errs, st.failure(err))
+		}
+	}
+	return errs
+}
+
+func (st *step) checkRelease() error {
+	if st.file != nil && st.stagedFormat < compat.PreviousFormat {
+		return clierr.Failed("pass --package with "+compat.PreviousRelease+" or later", "the package is from a release before %s", compat.PreviousRelease)
+	}
+
+	staysInstalled := st.file == nil && st.program != ""
+	skipsPrevious := st.action == keep && st.running() && st.stagedFormat > compat.PreviousFormat
+	if !staysInstalled && !skipsPrevious {
+		return nil
+	}
+	return client.RefuseOld(compat.Check(compat.Node, "skein", uint32(st.format)))
 }
 
 // findCluster sets p.ca, and checks that all members belong to that cluster.

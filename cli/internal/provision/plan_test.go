@@ -11,6 +11,7 @@ import (
 
 	"github.com/skein-dev/skein/cli/internal/clierr"
 	"github.com/skein-dev/skein/cli/internal/release"
+	"github.com/skein-dev/skein/internal/protocol/compat"
 	"github.com/skein-dev/skein/internal/protocol/hostinfo"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
@@ -39,7 +40,7 @@ func newWorld() *world {
 	}
 	for i, name := range []string{"a", "b", "c"} {
 		w.hosts = append(w.hosts, &host{
-			label: "root@" + name, sshAddresses: []netip.Addr{public(i)}, settings: map[string]string{},
+			label: "root@" + name, sshAddresses: []netip.Addr{public(i)}, settings: map[string]string{}, stagedFormat: compat.Format,
 			facts: facts{id: name, os: "Linux", machine: "x86_64", hostname: name, dpkg: true, systemd: true},
 			report: &hostinfo.Report{
 				Listen: netip.MustParseAddrPort("0.0.0.0:7373"), Addresses: []netip.Addr{public(i), private(i)}, DataDir: "/var/lib/skein", FreeBytes: 10 << 30,
@@ -59,6 +60,7 @@ func (w *world) enroll(hosts ...*host) {
 	for _, h := range hosts {
 		h.program = "/usr/bin/skeind"
 		h.version = "v0.4.0"
+		h.format = compat.Format
 		h.agentVersion = "v0.4.0"
 		h.service = "active"
 		h.enabled = true
@@ -279,8 +281,7 @@ func TestPlanRefuses(t *testing.T) {
 			w.enroll(w.a, w.b)
 			w.a.version = "v0.4.1"
 			w.b.version = "abc123"
-			w.b.format = 14
-			w.b.stagedFormat = 13
+			w.b.format = compat.Format + 1
 		}, []string{"root@a: skein v0.4.1 is installed, and v0.4.0 would be a downgrade", "root@b: skein abc123 is installed"}},
 		{"two upgrades at once", func(w *world) {
 			w.enroll(w.hosts...)
@@ -331,4 +332,59 @@ func TestPlanRefuses(t *testing.T) {
 			w.b.settings[settingServices] = "172.28.0.0/16"
 		}, []string{"--encrypt-pods is true", "--pod-cidr is 172.24.0.0/14", "root@b: SKEIN_SERVICE_CIDR is 172.28.0.0/16"}},
 	})
+}
+
+func TestPlanRefusesOldReleases(t *testing.T) {
+	const step = "is from a release before 0.7.0; upgrade through 0.7.0, or stop all nodes"
+	stop := func(hosts ...*host) {
+		for _, h := range hosts {
+			h.service = "inactive"
+			h.agentVersion = ""
+		}
+	}
+	stage := func(w *world, format int) {
+		for _, h := range w.hosts {
+			h.stagedFormat = format
+		}
+	}
+
+	for name, tt := range map[string]struct {
+		installed int
+		change    func(*world)
+		want      string // in each error
+		errors    int
+	}{
+		"rolling from the previous release": {compat.PreviousFormat, func(*world) {}, "", 0},
+		"rolling from an older release":     {15, func(*world) {}, step, 3},
+		"rolling to the previous release":   {15, func(w *world) { stage(w, compat.PreviousFormat) }, "", 0},
+		"all agents are stopped":            {15, func(w *world) { stop(w.hosts...) }, "", 0},
+		"one agent still runs":              {15, func(w *world) { stop(w.a, w.b) }, "root@c: skein " + step, 1},
+		"no package":                        {15, func(w *world) { w.release = nil }, step, 3},
+		"an old package":                    {14, func(w *world) { stage(w, 15) }, "the package is from a release before 0.7.0", 3},
+	} {
+		t.Run(name, func(t *testing.T) {
+			w := newWorld()
+			w.enroll(w.hosts...)
+			for _, h := range w.hosts {
+				h.version = "v0.3.0"
+				h.agentVersion = "v0.3.0"
+				h.format = tt.installed
+			}
+			tt.change(w)
+
+			p, errs := newPlan(&w.survey)
+
+			if len(errs) != tt.errors {
+				t.Fatalf("got the errors %q, want %d", errs, tt.errors)
+			}
+			for _, err := range errs {
+				if f := clierr.From(err); !strings.Contains(f.Message+"; "+f.Hint, tt.want) {
+					t.Errorf("got %q with the hint %q, want %q", f.Message, f.Hint, tt.want)
+				}
+			}
+			if len(errs) == 0 && len(p.upgrades()) != len(w.hosts) {
+				t.Errorf("%d hosts get the package, want all", len(p.upgrades()))
+			}
+		})
+	}
 }

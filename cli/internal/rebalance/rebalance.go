@@ -19,8 +19,7 @@ import (
 const leaderWait = 15 * time.Second
 
 // Run rebalances until no move is left, and continues after a change of leader. It prints a line
-// for each move and a summary. It returns an error if a move failed. An older cluster answers with
-// connect.CodeUnimplemented.
+// for each move and a summary. It returns an error if a move failed.
 func Run(ctx context.Context, s *cmdutil.Session, cluster *client.Cluster, req *skeinv1.RebalanceRequest) error {
 	p := &progress{session: s, counts: map[string]int{}, lastHeard: s.Now()}
 	for backoff := cmdutil.InitialBackoff; ; backoff = min(2*backoff, cmdutil.MaxBackoff) {

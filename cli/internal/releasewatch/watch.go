@@ -32,6 +32,8 @@ type Options struct {
 	// DefaultTimeout is true unless the user has set the timeout. It is then extended by the time that a
 	// dependency's health check may take, and does not apply to a trial.
 	DefaultTimeout bool
+	// UntilWritten ends the watch once all objects are written and the output of all migrations is shown.
+	UntilWritten bool
 	// PrintsActivity is true if OnProgress prints each activity.
 	PrintsActivity bool
 	// OnProgress is called for each message. It may be nil.
@@ -195,6 +197,9 @@ func (w *watcher) matters(service *skeinv1.ReleaseService) bool {
 	if w.Waiter.Disabled {
 		return false
 	}
+	if w.UntilWritten && w.last.GetWritten() && !w.showsOutput(service) {
+		return false
+	}
 	if service.GetExcused() {
 		return service.GetMigration() && service.GetState() == stateFailed // for its output
 	}
@@ -288,7 +293,8 @@ func (w *watcher) finished() bool {
 	if w.Waiter.Disabled && handedOver {
 		return true
 	}
-	return len(w.active) == 0 && w.last.GetDone()
+	ended := w.last.GetDone() || w.UntilWritten && w.last.GetWritten()
+	return len(w.active) == 0 && ended
 }
 
 // silenceLimit returns how long to wait for the next event, or 0 for no limit.

@@ -8,7 +8,6 @@ import (
 	"strings"
 
 	"connectrpc.com/connect/v2"
-	"github.com/urfave/cli/v2"
 
 	"github.com/skein-dev/skein/cli/compose"
 	"github.com/skein-dev/skein/cli/internal/client"
@@ -100,17 +99,6 @@ func LookupKind(word string) Kind {
 // allKinds lists the kinds that "all" expands to, as in Kubernetes: workloads, Services and
 // autoscalers.
 var allKinds = []string{"pods", "services", "deployments", "statefulsets", "daemonsets", "replicasets", "replicationcontrollers", "jobs", "cronjobs", "revisions", "horizontalpodautoscalers"}
-
-// NewerKinds lists the members of allKinds that release 0.1.0 does not support.
-var NewerKinds = []string{"statefulsets", "horizontalpodautoscalers", "jobs", "daemonsets", "replicasets", "replicationcontrollers", "cronjobs"}
-
-// IsUnknownKind reports whether err only means that the leader's version does not support one of
-// the kinds in "all".
-func IsUnknownKind(c *cli.Context, kind string, err error) bool {
-	var connectErr *connect.Error
-	return strings.EqualFold(c.Args().First(), "all") && slices.Contains(NewerKinds, kind) &&
-		errors.As(err, &connectErr) && connectErr.Code() == connect.CodeInvalidArgument
-}
 
 // splitKinds splits a list of kinds such as "po,svc".
 func splitKinds(arg string) ([]string, error) {

@@ -9,10 +9,6 @@ import (
 	"net/netip"
 	"strings"
 
-	"connectrpc.com/connect/v2"
-
-	"github.com/skein-dev/skein/cli/internal/client"
-	"github.com/skein-dev/skein/cli/internal/clierr"
 	"github.com/skein-dev/skein/cli/internal/cmdutil"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
@@ -25,22 +21,6 @@ const (
 	problem = skeinv1.SiteCheck_RESULT_PROBLEM
 )
 
-// Require returns an error if the cluster does not support Ingresses.
-func Require(ctx context.Context, cluster *client.Cluster) error {
-	_, err := cluster.CheckSites(ctx, &skeinv1.CheckSitesRequest{})
-	return Unsupported(err)
-}
-
-// Unsupported returns a message that suggests an upgrade if err means that the cluster does not
-// implement the call. It returns other errors unchanged.
-func Unsupported(err error) error {
-	if connect.CodeOf(err) == connect.CodeUnimplemented {
-		return clierr.Failed(`upgrade all nodes; run "skein version" to see the current version`,
-			"the cluster runs an older version of skein that does not support Ingress")
-	}
-	return err
-}
-
 // checkSites calls CheckSites. In a lab, it replaces the routers' addresses with the loopback
 // address, because the host can reach the lab's nodes only through that address.
 func checkSites(ctx context.Context, s *cmdutil.Session, req *skeinv1.CheckSitesRequest) (*skeinv1.CheckSitesResponse, error) {
@@ -51,7 +31,7 @@ func checkSites(ctx context.Context, s *cmdutil.Session, req *skeinv1.CheckSites
 			report.PublicAddresses = nil
 		}
 	}
-	return resp, Unsupported(err)
+	return resp, err
 }
 
 func newCheck(about string, result skeinv1.SiteCheck_Result, format string, args ...any) *skeinv1.SiteCheck {

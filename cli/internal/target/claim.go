@@ -14,7 +14,7 @@ import (
 	"github.com/skein-dev/skein/cli/internal/clierr"
 	"github.com/skein-dev/skein/cli/internal/cmdutil"
 	"github.com/skein-dev/skein/cli/internal/project/convert"
-	"github.com/skein-dev/skein/cli/internal/project/placement"
+	"github.com/skein-dev/skein/cli/internal/project/live"
 	"github.com/skein-dev/skein/cli/internal/projectflags"
 	"github.com/skein-dev/skein/cli/internal/resource"
 	"github.com/skein-dev/skein/cli/internal/textutil"
@@ -63,7 +63,7 @@ func pathHint(s *cmdutil.Session, c *cli.Context, name string) string {
 		namespace = project
 	}
 
-	placed, err := placement.Read(c.Context, cluster, namespace)
+	placed, err := live.PlacementOf(c.Context, cluster, namespace)
 	if err != nil {
 		return fallback
 	}

@@ -36,7 +36,7 @@ func SuggestName(s *cmdutil.Session, c *cli.Context, cluster *client.Cluster, er
 			continue
 		}
 		hint := clierr.From(lookupErr).Hint
-		if strings.HasPrefix(hint, "add -n ") || strings.HasPrefix(hint, "there is one with -n ") { // as older nodes word it
+		if strings.HasPrefix(hint, "add -n ") {
 			failure.Hint = hint
 			return &failure
 		}
@@ -60,7 +60,7 @@ func workloadNames(cluster *client.Cluster, c *cli.Context, namespace string) []
 	for _, kind := range []string{"deployments", "statefulsets", "daemonsets", "jobs", "pods"} {
 		resp, err := cluster.Get(c.Context, &skeinv1.GetRequest{Kind: kind, Namespace: namespace})
 		if err != nil {
-			continue // an older server does not support all kinds
+			continue // the user may not list every kind
 		}
 		for _, row := range resp.GetTable().GetRows() {
 			_, name, _ := strings.Cut(row.GetKey(), "/")

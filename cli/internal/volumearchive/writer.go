@@ -29,10 +29,6 @@ type About struct {
 	// Size and Manifest describe the claim to create if it does not exist.
 	Size     string          `json:"size"`
 	Manifest json.RawMessage `json:"manifest,omitempty"`
-
-	// SkipsHoles selects a format in which the holes of a SparseFile take no time. The nodes of early
-	// releases cannot read it.
-	SkipsHoles bool `json:"-"`
 }
 
 // AttributePrefix starts the PAX records that hold extended attributes.
@@ -43,11 +39,8 @@ const (
 	blockSize = 4 << 10
 )
 
-// The versions of the format.
-const (
-	plainFormat  = 1
-	sparseFormat = 2
-)
+// format is the version of the format in which holes take no space.
+const format = 2
 
 // A Writer writes one archive. The cluster rejects the archive unless Close has succeeded.
 type Writer struct {
@@ -58,8 +51,6 @@ type Writer struct {
 	buffer  []byte
 	files   int
 	used    int64
-
-	skipsHoles bool
 
 	// Limit, if positive, is the disk space in bytes that the files may need.
 	Limit int64
@@ -83,12 +74,7 @@ func NewWriter(to io.Writer, about About) (*Writer, error) {
 	}
 	about.Moment = about.Moment.UTC()
 	w := &Writer{packed: packed, out: tar.NewWriter(packed), moment: about.Moment, entries: map[string]entry{}, buffer: make([]byte, 64*blockSize)}
-	w.skipsHoles = about.SkipsHoles
 
-	format := plainFormat
-	if about.SkipsHoles {
-		format = sparseFormat
-	}
 	text, err := json.Marshal(struct {
 		Format int `json:"format"`
 		About
@@ -198,7 +184,7 @@ var zeros [blockSize]byte
 
 // addRegular writes a regular file, and sets its checksum.
 func (w *Writer) addRegular(e *entry, h *tar.Header, content io.Reader) error {
-	if file, ok := content.(SparseFile); ok && w.skipsHoles && h.Size >= minHoles {
+	if file, ok := content.(SparseFile); ok && h.Size >= minHoles {
 		parts, err := file.DataParts(h.Size)
 		if err != nil {
 			return err

@@ -90,7 +90,7 @@ func TestHolesAreNotRead(t *testing.T) {
 	check(err, image.Truncate(size), image.Close(), os.Link(dir+"/disk.img", dir+"/hardlink"), os.Truncate(dir+"/empty.img", size))
 
 	var packed bytes.Buffer
-	w, err := volumearchive.NewWriter(&packed, volumearchive.About{SkipsHoles: true})
+	w, err := volumearchive.NewWriter(&packed, volumearchive.About{})
 	check(err)
 	var done, total int64
 	progress := func(copied, all int64) {

@@ -85,8 +85,8 @@ const (
 	ReleaseStep_RELEASE_STEP_UNSPECIFIED ReleaseStep = 0
 	// Exclude other applies and undos of the project. The client repeats this every few seconds.
 	ReleaseStep_RELEASE_STEP_HOLD  ReleaseStep = 1
-	ReleaseStep_RELEASE_STEP_BEGIN ReleaseStep = 2 // record the release and take snapshots, before the first change
-	ReleaseStep_RELEASE_STEP_END   ReleaseStep = 3 // record the outcome and end the reservation
+	ReleaseStep_RELEASE_STEP_BEGIN ReleaseStep = 2 // refused; only a CLI before 0.7.0 sends it
+	ReleaseStep_RELEASE_STEP_END   ReleaseStep = 3 // end the reservation
 )
 
 // Enum value maps for ReleaseStep.
@@ -761,14 +761,15 @@ func (x *GitCommit) GetDirty() bool {
 }
 
 type RecordReleaseRequest struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Namespace     string                 `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"`
-	Id            string                 `protobuf:"bytes,2,opt,name=id,proto3" json:"id,omitempty"` // the same in all requests of one apply
-	Step          ReleaseStep            `protobuf:"varint,3,opt,name=step,proto3,enum=skein.v1.ReleaseStep" json:"step,omitempty"`
-	Changes       bool                   `protobuf:"varint,4,opt,name=changes,proto3" json:"changes,omitempty"` // the apply changes the project; otherwise no release is recorded
-	Commit        *GitCommit             `protobuf:"bytes,5,opt,name=commit,proto3" json:"commit,omitempty"`
-	Outcome       ReleaseOutcome         `protobuf:"varint,6,opt,name=outcome,proto3,enum=skein.v1.ReleaseOutcome" json:"outcome,omitempty"` // for the last step; unspecified if the apply did not begin
-	Interrupt     bool                   `protobuf:"varint,7,opt,name=interrupt,proto3" json:"interrupt,omitempty"`                          // end an interruptible operation instead of waiting for its result
+	state     protoimpl.MessageState `protogen:"open.v1"`
+	Namespace string                 `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"`
+	Id        string                 `protobuf:"bytes,2,opt,name=id,proto3" json:"id,omitempty"` // the same in all requests of one apply
+	Step      ReleaseStep            `protobuf:"varint,3,opt,name=step,proto3,enum=skein.v1.ReleaseStep" json:"step,omitempty"`
+	Changes   bool                   `protobuf:"varint,4,opt,name=changes,proto3" json:"changes,omitempty"` // refused; only a CLI before 0.7.0 sets it
+	Commit    *GitCommit             `protobuf:"bytes,5,opt,name=commit,proto3" json:"commit,omitempty"`    // unused
+	// For the last step. Success means that an apply without changes has found all services ready.
+	Outcome       ReleaseOutcome `protobuf:"varint,6,opt,name=outcome,proto3,enum=skein.v1.ReleaseOutcome" json:"outcome,omitempty"`
+	Interrupt     bool           `protobuf:"varint,7,opt,name=interrupt,proto3" json:"interrupt,omitempty"` // end an interruptible operation instead of waiting for its result
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -853,18 +854,17 @@ func (x *RecordReleaseRequest) GetInterrupt() bool {
 }
 
 type RecordReleaseResponse struct {
-	state       protoimpl.MessageState `protogen:"open.v1"`
-	Unsupported bool                   `protobuf:"varint,1,opt,name=unsupported,proto3" json:"unsupported,omitempty"`    // some nodes run an older version, so nothing is recorded
-	HeldBy      string                 `protobuf:"bytes,2,opt,name=held_by,json=heldBy,proto3" json:"held_by,omitempty"` // the release or undo that has the project instead
-	Pending     bool                   `protobuf:"varint,3,opt,name=pending,proto3" json:"pending,omitempty"`            // snapshots are being taken; repeat the request
-	Number      int64                  `protobuf:"varint,4,opt,name=number,proto3" json:"number,omitempty"`              // 0 if no release is recorded yet
-	Warnings    []string               `protobuf:"bytes,5,rep,name=warnings,proto3" json:"warnings,omitempty"`
-	// A failed release may have changed data, which stays as it is.
-	DataWarning  string `protobuf:"bytes,6,opt,name=data_warning,json=dataWarning,proto3" json:"data_warning,omitempty"`
-	DataHint     string `protobuf:"bytes,7,opt,name=data_hint,json=dataHint,proto3" json:"data_hint,omitempty"`
-	RunsReleases bool   `protobuf:"varint,8,opt,name=runs_releases,json=runsReleases,proto3" json:"runs_releases,omitempty"` // the cluster accepts SubmitRelease
-	HeldHint     string `protobuf:"bytes,9,opt,name=held_hint,json=heldHint,proto3" json:"held_hint,omitempty"`              // how to end the wait for held_by; may be empty
-	Base         string `protobuf:"bytes,10,opt,name=base,proto3" json:"base,omitempty"`                                     // the project's present one; see SubmitReleaseRequest
+	state        protoimpl.MessageState `protogen:"open.v1"`
+	Unsupported  bool                   `protobuf:"varint,1,opt,name=unsupported,proto3" json:"unsupported,omitempty"`                       // unused
+	HeldBy       string                 `protobuf:"bytes,2,opt,name=held_by,json=heldBy,proto3" json:"held_by,omitempty"`                    // the release or undo that has the project instead
+	Pending      bool                   `protobuf:"varint,3,opt,name=pending,proto3" json:"pending,omitempty"`                               // unused
+	Number       int64                  `protobuf:"varint,4,opt,name=number,proto3" json:"number,omitempty"`                                 // unused
+	Warnings     []string               `protobuf:"bytes,5,rep,name=warnings,proto3" json:"warnings,omitempty"`                              // unused
+	DataWarning  string                 `protobuf:"bytes,6,opt,name=data_warning,json=dataWarning,proto3" json:"data_warning,omitempty"`     // unused
+	DataHint     string                 `protobuf:"bytes,7,opt,name=data_hint,json=dataHint,proto3" json:"data_hint,omitempty"`              // unused
+	RunsReleases bool                   `protobuf:"varint,8,opt,name=runs_releases,json=runsReleases,proto3" json:"runs_releases,omitempty"` // set with each granted reservation, for the CLI of 0.7.0
+	HeldHint     string                 `protobuf:"bytes,9,opt,name=held_hint,json=heldHint,proto3" json:"held_hint,omitempty"`              // how to end the wait for held_by; may be empty
+	Base         string                 `protobuf:"bytes,10,opt,name=base,proto3" json:"base,omitempty"`                                     // the project's present one; see SubmitReleaseRequest
 	// held_by is a trial or an automatic update that no client is watching.
 	Interruptible bool `protobuf:"varint,11,opt,name=interruptible,proto3" json:"interruptible,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -1794,12 +1794,15 @@ type SubmitReleaseRequest struct {
 	Commit       *GitCommit           `protobuf:"bytes,9,opt,name=commit,proto3" json:"commit,omitempty"`
 	Trial        *TrialOptions        `protobuf:"bytes,10,opt,name=trial,proto3" json:"trial,omitempty"` // if set, the release runs as a trial, provided that the project has data
 	// Identifies the accepted project from which the objects were derived. The value is opaque, and
-	// comes from InspectImage. Older clients send none.
+	// comes from InspectImage or the reservation. It is required if the user may reserve the project.
 	Base            string        `protobuf:"bytes,11,opt,name=base,proto3" json:"base,omitempty"`
 	Coverage        *TrialOptions `protobuf:"bytes,12,opt,name=coverage,proto3" json:"coverage,omitempty"`                                         // if set, the response describes an update with these options
 	AllowNoSnapshot bool          `protobuf:"varint,13,opt,name=allow_no_snapshot,json=allowNoSnapshot,proto3" json:"allow_no_snapshot,omitempty"` // the release continues if the snapshot of the volumes fails
-	unknownFields   protoimpl.UnknownFields
-	sizeCache       protoimpl.SizeCache
+	// The objects are only those that a one-off Pod needs. The leader starts the missing services, changes
+	// no existing one, and records no release. A leader of 0.7.0 runs an ordinary release instead.
+	OneOff        bool `protobuf:"varint,14,opt,name=one_off,json=oneOff,proto3" json:"one_off,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *SubmitReleaseRequest) Reset() {
@@ -1919,6 +1922,13 @@ func (x *SubmitReleaseRequest) GetCoverage() *TrialOptions {
 func (x *SubmitReleaseRequest) GetAllowNoSnapshot() bool {
 	if x != nil {
 		return x.AllowNoSnapshot
+	}
+	return false
+}
+
+func (x *SubmitReleaseRequest) GetOneOff() bool {
+	if x != nil {
+		return x.OneOff
 	}
 	return false
 }
@@ -2061,8 +2071,8 @@ type TrialOptions struct {
 	state      protoimpl.MessageState `protogen:"open.v1"`
 	SettleMs   int64                  `protobuf:"varint,1,opt,name=settle_ms,json=settleMs,proto3" json:"settle_ms,omitempty"`       // for how long the new version must pass all checks
 	DeadlineMs int64                  `protobuf:"varint,2,opt,name=deadline_ms,json=deadlineMs,proto3" json:"deadline_ms,omitempty"` // by when it must begin to pass them
-	// The user has been informed that storage without snapshots has no way back after a rehearsal. Older
-	// clients do not set it, and such storage then prevents the trial.
+	// The user has been informed that storage without snapshots has no way back after a rehearsal.
+	// Otherwise such storage prevents the trial.
 	AllowOverlays bool     `protobuf:"varint,3,opt,name=allow_overlays,json=allowOverlays,proto3" json:"allow_overlays,omitempty"`
 	Unisolated    bool     `protobuf:"varint,4,opt,name=unisolated,proto3" json:"unisolated,omitempty"` // the new version runs once, with outgoing traffic
 	CheckPath     string   `protobuf:"bytes,5,opt,name=check_path,json=checkPath,proto3" json:"check_path,omitempty"`
@@ -2360,7 +2370,7 @@ type SubmitReleaseResponse struct {
 	BaseMoved bool `protobuf:"varint,7,opt,name=base_moved,json=baseMoved,proto3" json:"base_moved,omitempty"`
 	// In a dry run during a trial or an automatic update: the request has changes of its own.
 	OwnChanges    bool            `protobuf:"varint,8,opt,name=own_changes,json=ownChanges,proto3" json:"own_changes,omitempty"`
-	Coverage      *UpdateCoverage `protobuf:"bytes,9,opt,name=coverage,proto3" json:"coverage,omitempty"` // if requested, and if all nodes support rehearsals
+	Coverage      *UpdateCoverage `protobuf:"bytes,9,opt,name=coverage,proto3" json:"coverage,omitempty"` // if requested
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2784,7 +2794,7 @@ func (x *WatchReleaseRequest) GetId() string {
 type ReleaseProgress struct {
 	state          protoimpl.MessageState `protogen:"open.v1"`
 	Id             string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
-	Number         int64                  `protobuf:"varint,2,opt,name=number,proto3" json:"number,omitempty"` // 0 if only exited containers are started
+	Number         int64                  `protobuf:"varint,2,opt,name=number,proto3" json:"number,omitempty"` // 0 if only exited containers or the dependencies of a one-off Pod are started
 	Outcome        string                 `protobuf:"bytes,3,opt,name=outcome,proto3" json:"outcome,omitempty"`
 	Activity       string                 `protobuf:"bytes,4,opt,name=activity,proto3" json:"activity,omitempty"`
 	Summary        string                 `protobuf:"bytes,5,opt,name=summary,proto3" json:"summary,omitempty"` // as in ReleaseInfo
@@ -3097,7 +3107,7 @@ type ReleaseFailure struct {
 	Message string                 `protobuf:"bytes,1,opt,name=message,proto3" json:"message,omitempty"`
 	Info    *ErrorInfo             `protobuf:"bytes,2,opt,name=info,proto3" json:"info,omitempty"`
 	Service string                 `protobuf:"bytes,3,opt,name=service,proto3" json:"service,omitempty"` // may be empty
-	// As in RecordReleaseResponse.
+	// A failed release may have changed data, which stays as it is.
 	DataWarning   string `protobuf:"bytes,4,opt,name=data_warning,json=dataWarning,proto3" json:"data_warning,omitempty"`
 	DataHint      string `protobuf:"bytes,5,opt,name=data_hint,json=dataHint,proto3" json:"data_hint,omitempty"`
 	Irreversible  bool   `protobuf:"varint,6,opt,name=irreversible,proto3" json:"irreversible,omitempty"` // the earlier images could damage the present data
@@ -3417,7 +3427,7 @@ const file_skein_v1_rollout_proto_rawDesc = "" +
 	"\tset_aside\x18\x02 \x01(\tR\bsetAside\x12&\n" +
 	"\x0fset_aside_until\x18\x03 \x01(\x03R\rsetAsideUntil\x12/\n" +
 	"\tworkloads\x18\x04 \x03(\v2\x11.skein.v1.AppliedR\tworkloads\x12\x18\n" +
-	"\awarning\x18\x05 \x01(\tR\awarning\"\x90\x04\n" +
+	"\awarning\x18\x05 \x01(\tR\awarning\"\xa9\x04\n" +
 	"\x14SubmitReleaseRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12,\n" +
 	"\x05apply\x18\x02 \x01(\v2\x16.skein.v1.ApplyRequestR\x05apply\x12+\n" +
@@ -3433,7 +3443,8 @@ const file_skein_v1_rollout_proto_rawDesc = "" +
 	" \x01(\v2\x16.skein.v1.TrialOptionsR\x05trial\x12\x12\n" +
 	"\x04base\x18\v \x01(\tR\x04base\x122\n" +
 	"\bcoverage\x18\f \x01(\v2\x16.skein.v1.TrialOptionsR\bcoverage\x12*\n" +
-	"\x11allow_no_snapshot\x18\r \x01(\bR\x0fallowNoSnapshot\"\x82\x03\n" +
+	"\x11allow_no_snapshot\x18\r \x01(\bR\x0fallowNoSnapshot\x12\x17\n" +
+	"\aone_off\x18\x0e \x01(\bR\x06oneOff\"\x82\x03\n" +
 	"\x0eUpdateCoverage\x12\x18\n" +
 	"\arefusal\x18\x01 \x01(\tR\arefusal\x12\x14\n" +
 	"\x05trial\x18\x02 \x01(\bR\x05trial\x12\x1e\n" +

@@ -144,7 +144,6 @@ func (c *Conflicts) obstacleIn(h *release.History, who Claimant) (Obstacle, erro
 
 	head := h.Head()
 	own := h.Newest(func(r *release.Release) bool { return who.ID != "" && r.ID == who.ID })
-	byClient := head != nil && head.Outcome == release.InProgress && h.Undo == nil && h.RunOf(head) == nil
 
 	switch {
 	case h.Trial != nil && h.Trial.ID == who.ID:
@@ -160,10 +159,12 @@ func (c *Conflicts) obstacleIn(h *release.History, who Claimant) (Obstacle, erro
 		return Obstacle{What: fmt.Sprintf("an undo of %s by %s", h.Subject(), h.Undo.User)}, nil
 	case own == head && own != nil:
 		return Obstacle{}, nil
-	case own != nil, byClient:
+	case own != nil:
 		return Obstacle{What: describeRelease(h, head)}, nil
-	case !h.Run.Active(), h.RunOf(head) == nil, c.isReservedBy(h.Namespace, who.ID):
+	case !h.Run.Active(), h.Run.ID == who.ID, c.isReservedBy(h.Namespace, who.ID):
 		return Obstacle{}, nil
+	case h.RunOf(head) == nil:
+		return c.Uninterruptible(h, who.WithData)
 	case who.AwaitsUpdate && RunsUpdate(h):
 		return Obstacle{What: describeRelease(h, head), Interruptible: true}, nil
 	case !h.Run.IsUndo() && c.ReservationLeft(h.Namespace, h.Run.ID) > 0:
@@ -189,15 +190,23 @@ func describeRelease(h *release.History, r *release.Release) string {
 	return fmt.Sprintf("%s by %s", h.Label(r.Number), r.User)
 }
 
+// DescribeRun names the run of a History for a request that waits for it.
+func DescribeRun(h *release.History) string {
+	if r := h.Numbered(h.Run.Number); r != nil {
+		return describeRelease(h, r)
+	}
+	return "another command"
+}
+
 // Uninterruptible returns the step of a History's run that no other release may interrupt. An undo with
 // data may stop a migration, because it discards the migration's writes.
 func (c *Conflicts) Uninterruptible(h *release.History, withData bool) (Obstacle, error) {
-	run := h.RunOf(h.Head())
+	run := h.Run
 	if !run.Active() {
 		return Obstacle{}, nil
 	}
 
-	name := describeRelease(h, h.Head())
+	name := DescribeRun(h)
 	if len(run.In(release.StepReturning)) > 0 {
 		return Obstacle{What: "the rollback of " + name}, nil
 	}

@@ -59,25 +59,6 @@ func (c *Catalog) CommitRun(ctx context.Context, h *Copy) error {
 	return nil
 }
 
-// ConfirmRun judges an ended run again, after an unchanged apply has found its services ready. They may
-// have recovered long after the run's runner has stopped.
-func (c *Catalog) ConfirmRun(ctx context.Context, h *Copy) error {
-	if c.Follows(h.Run) {
-		return nil
-	}
-
-	seen, err := c.live.NewObserver(h.Namespace).Observe(h.Run)
-	if err != nil {
-		return err
-	}
-
-	h.Run, _ = plan.Next(h.Run, seen)
-	if h.Run.Outcome() != release.Succeeded {
-		return nil
-	}
-	return c.CommitRun(ctx, h)
-}
-
 // ReplaceRun ends the run of a History, if any, because another one follows.
 func (c *Catalog) ReplaceRun(h *Copy) {
 	if h.Run.Active() {

@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"github.com/skein-dev/skein/agent/leader/releases/accepted"
-	"github.com/skein-dev/skein/agent/object/podspec"
 	"github.com/skein-dev/skein/agent/object/release"
 )
 
@@ -26,8 +25,7 @@ type Waiters struct {
 type client struct{ namespace, user, id string }
 
 type waiter struct {
-	images []release.Image // that the project has had during the wait
-	trials []string        // IDs
+	trials []string // IDs
 	seen   time.Time
 }
 
@@ -63,61 +61,11 @@ func (w *Waiters) ExpectRetry(h *release.History, user, id string) {
 	}
 }
 
-// add records the images of the newest release, and those that it is replacing.
+// add records an active trial.
 func (w *waiter) add(h *release.History) {
 	if h.Trial.Active() && !slices.Contains(w.trials, h.Trial.ID) {
 		w.trials = append(w.trials, h.Trial.ID)
 	}
-
-	count := 1
-	if !accepted.IsLive(h) {
-		count = 2
-	}
-
-	for _, r := range h.Releases[max(0, len(h.Releases)-count):] {
-		for _, image := range r.Images {
-			if image.Digest != "" && !slices.Contains(w.images, image) {
-				w.images = append(w.images, image)
-			}
-		}
-	}
-}
-
-// CheckDigests refuses a request that uses an image which was replaced while its client waited. It is
-// for clients that name no base, because they keep the digests that they chose before the wait.
-func (w *Waiters) CheckDigests(h *release.History, user, id string, uses func(release.Image) bool) error {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-
-	for _, image := range cmp.Or(w.clients[client{h.Namespace, user, id}], &waiter{}).images {
-		if isReplaced(h, image) && uses(image) {
-			return Refuse("run the command again; a newer skein command does that by itself",
-				"another release has replaced the image %s while this apply was waiting", image.Reference)
-		}
-	}
-	return nil
-}
-
-// CheckRecentTrial is like CheckDigests for a client that did not have to wait, or has waited for another
-// leader. It may have chosen its digests just before a trial passed.
-func CheckRecentTrial(h *release.History, now time.Time, uses func(release.Image) bool) error {
-	t := h.Trial
-	if t == nil || t.Verdict != release.VerdictPassed || now.Sub(t.Ended) > waiterTimeout {
-		return nil
-	}
-
-	for _, image := range cmp.Or(h.Numbered(t.Previous), &release.Release{}).Images {
-		if isReplaced(h, image) && uses(image) {
-			return Refuse("run the command again in a minute", "%s has just replaced the image %s", h.Label(t.Number), image.Reference)
-		}
-	}
-	return nil
-}
-
-// isReplaced reports whether the accepted project has another digest for the reference of an image.
-func isReplaced(h *release.History, image release.Image) bool {
-	current := accepted.Digests(h, podspec.FamiliarImage(image.Reference))
-	return image.Digest != "" && len(current) > 0 && !slices.Contains(current, image.Digest)
 }
 
 // CheckVerdicts refuses a request whose images would reverse a trial for which its client has waited: by

@@ -7,11 +7,11 @@ import (
 	"github.com/skein-dev/skein/agent/object/release"
 )
 
-func TestWaiterCannotReturnAReplacedImage(t *testing.T) {
-	h := &release.History{Trial: &release.Trial{Previous: 1, Number: 2}}
-	for _, digest := range []string{"old", "new"} {
-		h.Add(release.Release{Outcome: release.Succeeded, Images: []release.Image{{Reference: "app:1", Digest: digest}}})
-	}
+func TestWaiterCannotReverseATrial(t *testing.T) {
+	image := func(tag string) []release.Image { return []release.Image{{Service: "app", Reference: "app:" + tag}} }
+	h := &release.History{Trial: &release.Trial{ID: "trial", Previous: 1, Number: 2}}
+	h.Add(release.Release{Outcome: release.Succeeded, Images: image("old")})
+	h.Add(release.Release{ID: "trial", Outcome: release.Succeeded, Verdict: release.VerdictPassed, Images: image("new")})
 
 	var w Waiters
 	w.Saw(h, "ci", "waited", true)
@@ -22,8 +22,8 @@ func TestWaiterCannotReturnAReplacedImage(t *testing.T) {
 	}
 
 	for _, tt := range []struct {
-		id, digest string
-		refused    bool
+		id, tag string
+		refused bool
 	}{
 		{"waited", "old", true},
 		{"waited", "new", false},
@@ -31,18 +31,9 @@ func TestWaiterCannotReturnAReplacedImage(t *testing.T) {
 		{"second attempt", "old", true},
 		{"later", "old", false},
 	} {
-		err := w.CheckDigests(h, "ci", tt.id, func(image release.Image) bool { return image.Digest == tt.digest })
+		err := w.CheckVerdicts(h, "ci", tt.id, image(tt.tag), false)
 		if refused := err != nil; refused != tt.refused {
-			t.Errorf("%s with the %s digest: got %v; want it refused: %t", tt.id, tt.digest, err, tt.refused)
-		}
-	}
-
-	h.Trial.Verdict = release.VerdictPassed
-	usesOld := func(image release.Image) bool { return image.Digest == "old" }
-	for age, want := range map[time.Duration]bool{time.Second: true, time.Hour: false} {
-		err := CheckRecentTrial(h, h.Trial.Ended.Add(age), usesOld)
-		if refused := err != nil; refused != want {
-			t.Errorf("%s after the trial: got %v; want it refused: %t", age, err, want)
+			t.Errorf("%s with the %s image: got %v; want it refused: %t", tt.id, tt.tag, err, tt.refused)
 		}
 	}
 }

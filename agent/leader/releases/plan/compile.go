@@ -80,7 +80,7 @@ func (c *compiler) addSteps() {
 	c.run.Steps = []release.Step{{State: release.StepPending}}
 	for _, w := range workloads {
 		if c.run.Step(ServiceOf(w)) != nil {
-			continue // an interrupted apply of an older client can leave two Jobs of a service
+			continue // an interrupted apply before 0.6.0 can have left two Jobs of a service
 		}
 
 		step := c.newStep(w)

@@ -30,8 +30,8 @@ func RecordRun(h *release.History) {
 	}
 }
 
-// RecordedGraph returns the dependencies of a release, which may be nil. If an older client has applied
-// it, only their names are known.
+// RecordedGraph returns the dependencies of a release, which may be nil. If it lists no services, as one
+// that was found running, only their names are known.
 func RecordedGraph(r *release.Release, objects Objects) depgraph.Graph {
 	graph := depgraph.Graph{}
 	for _, w := range objects.Workloads() {

@@ -51,9 +51,8 @@ func (c *Controller) mayHaveWritten(project *history.Copy) (bool, error) {
 	}
 
 	run := project.RunOf(project.Head())
-	if run == nil { // an older client first copies the edits of local files
-		claims, err := c.live.ProjectObjects(project.Namespace, []string{object.KindPersistentVolumeClaim})
-		return slices.ContainsFunc(claims, func(claim object.Object) bool { return claim.GetAnnotations()[release.AnnotationChecksum] != "" }), err
+	if run == nil {
+		return true, nil // nothing records what it has written
 	}
 
 	wroteFile := slices.ContainsFunc(run.Files, func(f release.File) bool { return f.State != release.FilePending })

@@ -43,7 +43,7 @@ func TestApplyRecordsReleaseAfterSnapshot(t *testing.T) {
 		s.takeTimeline().wantNone("cut")
 
 		second := s.newApplier("ben")
-		second.request.Commit = &skeinv1.GitCommit{Hash: "0123abcd", Subject: "drop\x1b a\ncolumn", Dirty: true}
+		second.commit = &skeinv1.GitCommit{Hash: "0123abcd", Subject: "drop\x1b a\ncolumn", Dirty: true}
 		second.apply(shopVersion(2))
 
 		s.takeTimeline().wantOrder("saved before-release-2", "start migrate2:works")
@@ -56,9 +56,7 @@ func TestApplyRecordsReleaseAfterSnapshot(t *testing.T) {
 			t.Errorf("release 2 has the images %+v, want web:v2 among them", head.Images)
 		}
 
-		unchanged := s.newApplier("ana")
-		unchanged.request.Changes = false
-		unchanged.apply(shopVersion(2))
+		s.release(2)
 
 		s.takeTimeline().wantNone("cut", "start", "stop")
 		s.wantReleases("1 apply succeeded", "2 apply succeeded")
@@ -146,7 +144,7 @@ func TestUndoWithoutDataCanBeCompleted(t *testing.T) {
 
 func TestFirstRecordedApplyCanBeUndone(t *testing.T) {
 	withShop(t, func(s *shop) {
-		s.write(shopVersion(1)) // as an older client does
+		s.write(shopVersion(1)) // outside a release
 		s.release(2)
 		s.wantReleases("1 found succeeded", "2 apply succeeded")
 
@@ -249,22 +247,29 @@ func TestAutomaticRollbackKeepsData(t *testing.T) {
 	})
 }
 
+// fail applies a version whose web service crashes, and returns the warning about its data.
+func (s *shop) fail(version int) *object.DataWarning {
+	s.T.Helper()
+	a := s.newApplier("ana")
+	a.submit(strings.Replace(shopVersion(version), fmt.Sprint("web:v", version), fmt.Sprint("web", version, ":crash"), 1))
+	a.finish(time.Minute)
+
+	warning := object.RunWarning(s.Store, s.project())
+	if warning == nil {
+		s.T.Fatalf("release %d has no warning about its data", version)
+	}
+	return warning
+}
+
 // The version that fails has no volume, but its migration has run against the database.
 func TestFailedReleaseWarnsAboutMigration(t *testing.T) {
 	withShop(t, func(s *shop) {
 		s.release(1)
-		bad := s.newApplier("ana")
-		bad.begin()
-		s.write(strings.Replace(shopVersion(2), "web:v2", "web:crash", 1))
-		for range 6 {
-			bad.hold()
-			s.run(10 * time.Second)
-		}
 
-		resp := bad.end(skeinv1.ReleaseOutcome_RELEASE_OUTCOME_FAILED)
+		warning := s.fail(2)
 
-		if !strings.Contains(resp.GetDataWarning(), "service migrate of release 2") || !strings.Contains(resp.GetDataHint(), `"skein rollout undo --data --to-revision 1 -n default"`) {
-			t.Errorf("the answer is %v, want a warning about the migration, and the command", resp)
+		if !strings.Contains(warning.Text, "migrate") || !strings.Contains(warning.Advice(), `"skein rollout undo --data --to-revision 1 -n default"`) {
+			t.Errorf("the warning is %+v, want one about the migration, and the command", warning)
 		}
 		s.takeTimeline().wantNone("reverted")
 		s.wantReleases("1 apply succeeded", "2 apply rolled back")
@@ -432,13 +437,13 @@ func TestAppliesAndUndosExcludeEachOther(t *testing.T) {
 
 		wantWait(first, "")
 		wantWait(second, "another command by ana")
-		first.begin()
+		first.submit(shopVersion(2))
 		s.wantUndoRefused(withData(), "release 2 by ana is in progress")
 
 		s.replaceLeader()
 		wantWait(second, "release 2 by ana")
 		wantWait(first, "")
-		first.apply(shopVersion(2))
+		first.finish(12 * time.Second)
 		s.wantReleases("1 apply succeeded", "2 apply succeeded")
 
 		s.holdReverts = true
@@ -457,22 +462,27 @@ func TestAppliesAndUndosExcludeEachOther(t *testing.T) {
 	})
 }
 
-func TestReleaseOfLostClientCanBeUndone(t *testing.T) {
+// A CLI before 0.6.0 wrote the objects itself, and left such a record if it lost contact.
+func TestUnfinishedReleaseWithoutRunCanBeUndone(t *testing.T) {
 	withShop(t, func(s *shop) {
-		s.release(1)
-		lost := s.newApplier("ana")
-		lost.begin()
-		s.write(shopVersion(2))
-		s.run(10 * time.Second)
+		s.release(1, 2)
+		s.StopLeader()
+		stored := s.project()
+		stored.Run = nil
+		head := stored.Head()
+		*head = release.Release{Number: head.Number, ID: head.ID, Origin: release.ByApply, At: head.At, Outcome: release.InProgress}
+		s.Put(stored)
+
+		s.StartLeader()
+		s.run(time.Second)
 		s.wantReleases("1 apply succeeded", "2 apply interrupted")
 
 		s.undo(withData())
-
 		s.wantReverted(s.snapshotNamed("before-release-2").ID, "data")
 		s.wantRunning("db:v1", "web:v1")
-		if lost.hold() == "" {
-			t.Error("the lost client may continue its release after the undo")
-		}
+
+		s.undo(&skeinv1.UndoReleaseRequest{To: 2})
+		s.wantRunning("db:v1", "web:v2")
 	})
 }
 
@@ -480,13 +490,14 @@ func TestReleaseSnapshotSurvivesLeader(t *testing.T) {
 	withShop(t, func(s *shop) {
 		s.release(1)
 		a := s.newApplier("ana")
-		if !a.send(skeinv1.ReleaseStep_RELEASE_STEP_BEGIN).GetPending() {
+		a.submit(shopVersion(2))
+		if s.project().Pending() == nil {
 			t.Fatal("the release does not wait for a snapshot")
 		}
 
 		s.replaceLeader()
 
-		if warnings := a.apply(shopVersion(2)); len(warnings) > 0 {
+		if warnings := a.finish(12 * time.Second); len(warnings) > 0 {
 			t.Errorf("the release has the warnings %q", warnings)
 		}
 		s.takeTimeline().wantOrder("saved before-release-2", "start migrate2:works")
@@ -560,7 +571,7 @@ func TestStuckUndoKeepsNewerCodeFromEarlierData(t *testing.T) {
 	withShop(t, func(s *shop) {
 		s.blockUndo()
 
-		if s.newApplier("ana").send(skeinv1.ReleaseStep_RELEASE_STEP_BEGIN).GetHeldBy() == "" {
+		if s.newApplier("ana").hold() == "" {
 			t.Error("an apply has replaced the undo")
 		}
 		s.wantUndoRefused(&skeinv1.UndoReleaseRequest{To: 2}, "is in progress")
@@ -652,21 +663,15 @@ func TestDeploymentReturnsToRevisionThatRanSinceRollback(t *testing.T) {
 
 func TestFailedReleaseOffersDataOfItsPredecessor(t *testing.T) {
 	withShop(t, func(s *shop) {
-		fail := func(version int) *skeinv1.RecordReleaseResponse {
-			a := s.newApplier("ana")
-			a.begin()
-			s.write(shopVersion(version))
-			return a.end(skeinv1.ReleaseOutcome_RELEASE_OUTCOME_FAILED)
-		}
 		s.release(1)
-		fail(2)
+		s.fail(2)
 
 		aged := s.VolumeStateOf("data")
 		aged.Mirror.Snapshots[0].Expires = time.Now().Add(-time.Second)
 		s.Put(aged)
 		s.run(time.Minute)
 
-		if hint := fail(3).GetDataHint(); !strings.Contains(hint, "skein rollout undo --data --to-revision 2") {
+		if hint := s.fail(3).Advice(); !strings.Contains(hint, "skein rollout undo --data --to-revision 2") {
 			t.Errorf("the hint is %q, want the command that returns to release 2", hint)
 		}
 		s.wantUndoRefused(withData(), "a release that has its data (2)")

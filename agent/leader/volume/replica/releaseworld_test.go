@@ -1,6 +1,7 @@
 package replica_test
 
 import (
+	"context"
 	"fmt"
 	"slices"
 	"strings"
@@ -15,6 +16,7 @@ import (
 	"github.com/skein-dev/skein/agent/leader"
 	"github.com/skein-dev/skein/agent/leader/controller"
 	"github.com/skein-dev/skein/agent/leader/leadertest"
+	"github.com/skein-dev/skein/agent/leader/releases"
 	"github.com/skein-dev/skein/agent/leader/releases/undocheck"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/core"
@@ -24,6 +26,7 @@ import (
 	"github.com/skein-dev/skein/agent/store"
 	"github.com/skein-dev/skein/agent/store/webhook"
 	"github.com/skein-dev/skein/consensus/state"
+	"github.com/skein-dev/skein/internal/project/depgraph"
 	logv1 "github.com/skein-dev/skein/proto/log/v1"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
@@ -201,6 +204,8 @@ spec:
 
 func writerNamed(user string) store.Writer { return store.Writer{Name: user, Can: store.Unrestricted} }
 
+func inProject(labels map[string]string) bool { return labels[release.LabelProject] == "default" }
+
 // write applies manifests without force, prunes the project's other objects, and lets the Pods start.
 func (s *shop) write(manifests string) {
 	s.T.Helper()
@@ -208,7 +213,6 @@ func (s *shop) write(manifests string) {
 	if err != nil {
 		s.T.Fatal(err)
 	}
-	inProject := func(labels map[string]string) bool { return labels[release.LabelProject] == "default" }
 	if _, err := s.objects.Apply(s.Ctx, writerNamed("ana"), parsed, store.ApplyOptions{Prune: inProject}); err != nil {
 		s.T.Fatal(err)
 	}
@@ -217,9 +221,11 @@ func (s *shop) write(manifests string) {
 
 // An applier sends the requests of one apply.
 type applier struct {
-	s       *shop
-	user    string
-	request *skeinv1.RecordReleaseRequest
+	s      *shop
+	user   string
+	id     string
+	commit *skeinv1.GitCommit
+	keeps  bool // the objects that its manifests lack
 }
 
 func (s *shop) newID() string {
@@ -227,14 +233,11 @@ func (s *shop) newID() string {
 	return fmt.Sprint("request-", s.requests)
 }
 
-func (s *shop) newApplier(user string) applier {
-	return applier{s, user, &skeinv1.RecordReleaseRequest{Namespace: "default", Id: s.newID(), Changes: true}}
-}
+func (s *shop) newApplier(user string) applier { return applier{s: s, user: user, id: s.newID()} }
 
 func (a applier) send(step skeinv1.ReleaseStep) *skeinv1.RecordReleaseResponse {
 	a.s.T.Helper()
-	a.request.Step = step
-	resp, err := a.s.Leader().RecordRelease(a.s.Ctx, a.user, a.request)
+	resp, err := a.s.Leader().RecordRelease(a.s.Ctx, a.user, &skeinv1.RecordReleaseRequest{Namespace: "default", Id: a.id, Step: step})
 	if err != nil {
 		a.s.T.Fatal(err)
 	}
@@ -247,36 +250,61 @@ func (a applier) hold() string {
 	return a.send(skeinv1.ReleaseStep_RELEASE_STEP_HOLD).GetHeldBy()
 }
 
-// begin waits for the snapshots, and returns the warnings.
-func (a applier) begin() []string {
+// submit hands a release to the leader. Its services start all at once.
+func (a applier) submit(manifests string) {
 	a.s.T.Helper()
-	for range 610 { // a release waits for up to a minute
-		resp := a.send(skeinv1.ReleaseStep_RELEASE_STEP_BEGIN)
-		if resp.GetHeldBy() != "" {
-			a.s.T.Fatalf("the project is held by %s", resp.GetHeldBy())
-		}
-		if !resp.GetPending() {
-			return resp.GetWarnings()
-		}
-		a.s.run(100 * time.Millisecond)
+	parsed, err := manifest.Parse("compose.yaml", []byte(manifests), "default")
+	if err != nil {
+		a.s.T.Fatal(err)
 	}
-	a.s.T.Fatal("the release is still waiting for snapshots")
-	return nil
+
+	req := &skeinv1.SubmitReleaseRequest{
+		Id: a.id, Commit: a.commit, Unordered: true, AllowNoSnapshot: true, Prune: true,
+		Apply: &skeinv1.ApplyRequest{Namespace: "default", Filename: "compose.yaml", Manifest: []byte(manifests)},
+	}
+	for _, m := range parsed {
+		for _, e := range depgraph.Parse(m.Object.GetAnnotations()[release.AnnotationDependsOn]) {
+			service := m.Object.GetLabels()[release.LabelService]
+			req.Dependencies = append(req.Dependencies, &skeinv1.ServiceDependency{Service: service, On: e.On, Container: "main", Condition: string(e.Condition)})
+		}
+	}
+
+	check := func(ctx context.Context) (*releases.Checked, error) {
+		opt := store.ApplyOptions{DryRun: true}
+		if !a.keeps {
+			opt.Prune = inProject
+		}
+		applied, err := a.s.objects.Apply(ctx, writerNamed(a.user), parsed, opt)
+		if err != nil {
+			return nil, err
+		}
+		return &releases.Checked{Manifests: parsed, Results: applied.Results}, nil
+	}
+	resp, err := a.s.Leader().SubmitRelease(a.s.Ctx, releases.SubmitRequest{SubmitReleaseRequest: req, User: a.user, Check: check})
+	if err != nil || resp.GetHeldBy() != "" {
+		a.s.T.Fatalf("the submission has the result %v and the error %v", resp, err)
+	}
 }
 
-func (a applier) end(outcome skeinv1.ReleaseOutcome) *skeinv1.RecordReleaseResponse {
+// finish waits for the snapshots and for some more time, ends the reservation, and returns the warnings.
+func (a applier) finish(wait time.Duration) []string {
 	a.s.T.Helper()
-	a.request.Outcome = outcome
-	return a.send(skeinv1.ReleaseStep_RELEASE_STEP_END)
+	for start := time.Now(); a.s.project().Pending() != nil; a.s.run(100 * time.Millisecond) {
+		if time.Since(start) > 2*time.Minute {
+			a.s.T.Fatal("the release is still waiting for snapshots")
+		}
+	}
+	a.s.run(wait)
+
+	a.send(skeinv1.ReleaseStep_RELEASE_STEP_END)
+	return a.s.project().Run.Warnings
 }
 
-// apply makes a successful release, and returns its warnings.
+// apply makes a release, lets its Pods start, and returns its warnings.
 func (a applier) apply(manifests string) []string {
 	a.s.T.Helper()
-	warnings := a.begin()
-	a.s.write(manifests)
-	a.end(skeinv1.ReleaseOutcome_RELEASE_OUTCOME_SUCCEEDED)
-	return warnings
+	a.submit(manifests)
+	return a.finish(12 * time.Second)
 }
 
 // release applies versions of the shop, one after the other.

@@ -11,15 +11,23 @@ import (
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
-// recordReleases records releases that change no objects, which is quick.
-func (s *shop) recordReleases(count int, outcome skeinv1.ReleaseOutcome) {
+// recordReleases makes releases that change only a ConfigMap, which is quick. Unless they are to succeed, it
+// cancels them.
+func (s *shop) recordReleases(count int, succeed bool) {
 	s.T.Helper()
 	for range count {
 		a := s.newApplier("ana")
-		if warnings := a.begin(); len(warnings) > 0 {
+		a.keeps = true
+		a.submit(`{apiVersion: v1, kind: ConfigMap, metadata: {name: notes, labels: {app.kubernetes.io/part-of: default}}, data: {id: ` + a.id + `}}`)
+		if !succeed {
+			if _, err := s.Leader().CancelRelease(s.Ctx, a.user, "default", a.id); err != nil {
+				s.T.Fatal(err)
+			}
+		}
+
+		if warnings := a.finish(time.Second); len(warnings) > 0 {
 			s.T.Fatalf("the release has the warnings %q", warnings)
 		}
-		a.end(outcome)
 	}
 	s.run(time.Second)
 }
@@ -41,7 +49,7 @@ func (s *shop) ageSnapshots(by time.Duration) {
 func TestFailedReleasesLeaveWayBack(t *testing.T) {
 	withShop(t, func(s *shop) {
 		s.release(1, 2)
-		s.recordReleases(12, skeinv1.ReleaseOutcome_RELEASE_OUTCOME_FAILED)
+		s.recordReleases(12, false)
 
 		for number, want := range map[int]bool{2: true, 3: true, 13: false, 14: true} {
 			snapshot := s.snapshotNamed(fmt.Sprint("before-release-", number))
@@ -61,7 +69,7 @@ func TestUndoOfUndoOutlastsTenReleases(t *testing.T) {
 	withShop(t, func(s *shop) {
 		s.release(1, 2)
 		s.undo(withData())
-		s.recordReleases(11, skeinv1.ReleaseOutcome_RELEASE_OUTCOME_SUCCEEDED)
+		s.recordReleases(11, true)
 
 		s.undo(&skeinv1.UndoReleaseRequest{To: 2, Data: true})
 		s.wantRunning("db:v1", "web:v2")
@@ -77,7 +85,7 @@ func TestKeptSnapshotKeepsItsRelease(t *testing.T) {
 			t.Fatal(err)
 		}
 
-		s.recordReleases(11, skeinv1.ReleaseOutcome_RELEASE_OUTCOME_SUCCEEDED)
+		s.recordReleases(11, true)
 		s.ageSnapshots(storage.KeepReleaseSnapshots)
 		s.run(2 * time.Minute)
 		if s.project().Numbered(1) != nil {
@@ -95,7 +103,7 @@ func TestReleasesLeaveSlotForRevert(t *testing.T) {
 		for i := range mirrorstate.MaxSnapshots - 4 {
 			addSnapshot(s.copyOn(s.VolumeNode("data"), "data"), fmt.Sprint("found-", i))
 		}
-		s.recordReleases(4, skeinv1.ReleaseOutcome_RELEASE_OUTCOME_SUCCEEDED)
+		s.recordReleases(4, true)
 		s.release(2)
 
 		s.undo(withData())

@@ -88,15 +88,7 @@ func Files(ctx context.Context, opt *options.Options, files []string, texts map[
 		fmt.Fprintf(opt.Session.Stderr, "note: changed variables: %s\n", textutil.Sanitize(strings.Join(names, ", ")))
 	}
 
-	m.Base = inspected.base()
-	m.Reconvert = func(ctx context.Context) (*manifest.Manifest, error) {
-		inspected.images = nil
-		project, err := convertQuietly(ctx, input)
-		if err != nil {
-			return nil, err
-		}
-		return manifest.FromProject(project)
-	}
+	inspected.addBase(m, input)
 	return m, nil
 }
 
@@ -115,6 +107,25 @@ func (in *inspection) once(ctx context.Context, requests []compose.ImageRequest)
 		in.images, err = in.inspect(ctx, requests)
 	}
 	return in.images, err
+}
+
+// addBase sets the Base and the Reconvert function of the manifest that input has produced.
+func (in *inspection) addBase(m *manifest.Manifest, input compose.Options) {
+	m.Base = in.base()
+	m.Reconvert = func(ctx context.Context) (*manifest.Manifest, error) {
+		in.images = nil
+		project, err := convertQuietly(ctx, input)
+		if err != nil {
+			return nil, err
+		}
+
+		again, err := manifest.FromProject(project)
+		if err != nil {
+			return nil, err
+		}
+		in.addBase(again, input)
+		return again, nil
+	}
 }
 
 // base returns the base that all images have, or "".

@@ -27,12 +27,15 @@ func ServiceInFile(ctx context.Context, opt *options.Options, project, service s
 	}
 	input.Name = project
 	input.Service = service
-	input.Inspect = images.Inspector(opt, false)
+	inspected := &inspection{inspect: images.Inspector(opt, false)}
+	input.Inspect = inspected.once
 	input.Stored = live.StoredFunc(opt)
 	variables.UseStore(opt, &input)
 	m, err := convert(ctx, opt, input)
 	if err != nil || m.Project.Workload(service) == nil {
 		return nil, err
 	}
+
+	inspected.addBase(m, input)
 	return m, nil
 }

@@ -16,7 +16,7 @@ import (
 	"github.com/skein-dev/skein/cli/internal/clierr"
 	"github.com/skein-dev/skein/cli/internal/cmdutil"
 	"github.com/skein-dev/skein/cli/internal/dockerjournal"
-	"github.com/skein-dev/skein/cli/internal/project/placement"
+	"github.com/skein-dev/skein/cli/internal/project/live"
 	"github.com/skein-dev/skein/cli/internal/textutil"
 	"github.com/skein-dev/skein/internal/docker/dockerengine"
 	"github.com/skein-dev/skein/internal/docker/dockerproject"
@@ -176,7 +176,7 @@ func Store(ctx context.Context, s *cmdutil.Session, cluster *client.Cluster, gua
 	ctx, cancel := interrupt.Cleanup(ctx, timeout)
 	defer cancel()
 
-	placed, err := placement.Read(ctx, cluster, guard.namespace)
+	placed, err := live.PlacementOf(ctx, cluster, guard.namespace)
 	if placed == nil && err == nil {
 		return
 	}

@@ -35,10 +35,7 @@ func KeepExisting(ctx context.Context, opt *options.Options, cluster *client.Clu
 	if err != nil {
 		return nil, err
 	}
-	files, err := localfiles.NewJobFiles(ctx, cluster, m.Project.LocalCopies)
-	if err != nil {
-		return nil, err
-	}
+	files := localfiles.NewJobFiles(cluster, m.Project.LocalCopies)
 
 	for i, want := range m.Project.Objects {
 		if !want.IsJob() {

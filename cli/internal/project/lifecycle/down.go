@@ -21,12 +21,6 @@ import (
 // Kinds lists the kinds that make up a project, excluding its claims.
 var Kinds = []string{"deployments", "daemonsets", "jobs", "ingresses", "services", "networkpolicies", "configmaps", "secrets"}
 
-// IsUnknownKind reports whether listing one of Kinds failed because the cluster runs a version that
-// does not have that kind.
-func IsUnknownKind(kind string, err error) bool {
-	return kind == "ingresses" && connect.CodeOf(err) == connect.CodeInvalidArgument
-}
-
 // Objects returns the objects of the project in the current namespace, excluding its claims.
 func Objects(ctx context.Context, cluster *client.Cluster) ([]*skeinv1.ObjectRef, error) {
 	proj := cluster.Namespace
@@ -40,7 +34,7 @@ func Objects(ctx context.Context, cluster *client.Cluster) ([]*skeinv1.ObjectRef
 	}
 	for _, kind := range Kinds {
 		resp, err := cluster.Get(ctx, &skeinv1.GetRequest{Kind: kind, Namespace: proj, LabelSelector: live.Selector(proj)})
-		if err != nil && !IsUnknownKind(kind, err) {
+		if err != nil {
 			return nil, err
 		}
 		for _, row := range resp.GetTable().GetRows() {
@@ -102,7 +96,7 @@ func DeleteInOrder(ctx context.Context, opt *options.Options, cluster *client.Cl
 // while the project is deleted.
 func StopRelease(ctx context.Context, cluster *client.Cluster) error {
 	_, err := cluster.CancelRelease(client.Idempotent(ctx), &skeinv1.CancelReleaseRequest{Namespace: cluster.Namespace})
-	if client.IsUnimplemented(err) || connect.CodeOf(err) == connect.CodePermissionDenied {
+	if connect.CodeOf(err) == connect.CodePermissionDenied {
 		return nil // a release also ends when it finds a service deleted
 	}
 	return err

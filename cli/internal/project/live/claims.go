@@ -56,7 +56,7 @@ func StoredFunc(opt *options.Options) compose.StoredFunc {
 		if version.GetIsolatesProjects() {
 			reading.Go(func() { network, networkErr = storedNetwork(ctx, opt, cluster, namespace) })
 		}
-		stored, err := readStored(ctx, cluster, version, namespace, claims)
+		stored, err := readStored(ctx, cluster, namespace, claims)
 		reading.Wait()
 		if err := cmp.Or(err, networkErr); err != nil {
 			return nil, err
@@ -68,9 +68,9 @@ func StoredFunc(opt *options.Options) compose.StoredFunc {
 	}
 }
 
-func readStored(ctx context.Context, cluster *client.Cluster, version *skeinv1.VersionResponse, namespace string, claims []Claim) (_ *compose.Stored, err error) {
+func readStored(ctx context.Context, cluster *client.Cluster, namespace string, claims []Claim) (_ *compose.Stored, err error) {
 	stored := &compose.Stored{}
-	if stored.Placement, err = PlacementOf(ctx, cluster, version, namespace); err != nil {
+	if stored.Placement, err = PlacementOf(ctx, cluster, namespace); err != nil {
 		return nil, err
 	}
 	if stored.Discovery, err = proxies.Read(ctx, cluster, namespace); err != nil {

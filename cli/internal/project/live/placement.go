@@ -16,19 +16,14 @@ type Placement struct {
 	inplace.Placement
 }
 
-// Placements returns the placement of a namespace, or those of all namespaces if that is empty. The cluster
-// must support them.
+// Placements returns the placement of a namespace, or those of all namespaces if that is empty.
 func Placements(ctx context.Context, cluster *client.Cluster, namespace string) ([]Placement, error) {
 	return ListObjects[Placement](ctx, cluster, &skeinv1.GetRequest{Kind: "projectplacements", Namespace: namespace, AllNamespaces: namespace == ""})
 }
 
 // PlacementOf returns the placement of a namespace, or nil. A user who may not read it gets nil too, and
 // admission then refuses that user's workloads.
-func PlacementOf(ctx context.Context, cluster *client.Cluster, version *skeinv1.VersionResponse, namespace string) (*inplace.Placement, error) {
-	if !version.GetPlacesProjects() {
-		return nil, nil
-	}
-
+func PlacementOf(ctx context.Context, cluster *client.Cluster, namespace string) (*inplace.Placement, error) {
 	list, err := Placements(ctx, cluster, namespace)
 	switch {
 	case connect.CodeOf(err) == connect.CodePermissionDenied:

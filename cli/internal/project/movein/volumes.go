@@ -217,7 +217,7 @@ func (s *clusterSteps) importVolume(ctx context.Context, namespace string, v pla
 // pack writes a volume as the backup of its claim. The node can then write a mirrored volume directly,
 // without a second copy. It does not for an import, which may be the only copy of its files.
 func pack(ctx context.Context, to io.Writer, namespace string, v plan.Import, now time.Time, progress func(done, total int64)) error {
-	w, err := volumearchive.NewWriter(to, volumearchive.About{Claim: namespace + "/" + v.Claim, Moment: now, Size: spec.DefaultClaimSize, SkipsHoles: true})
+	w, err := volumearchive.NewWriter(to, volumearchive.About{Claim: namespace + "/" + v.Claim, Moment: now, Size: spec.DefaultClaimSize})
 	if err != nil {
 		return err
 	}

@@ -10,7 +10,6 @@ import (
 	"github.com/skein-dev/skein/cli/internal/client"
 	"github.com/skein-dev/skein/cli/internal/output"
 	"github.com/skein-dev/skein/cli/internal/project/live"
-	"github.com/skein-dev/skein/cli/internal/project/placement"
 	"github.com/skein-dev/skein/cli/internal/resource"
 	"github.com/skein-dev/skein/internal/docker/dockerproject"
 	"github.com/skein-dev/skein/internal/project/inplace"
@@ -144,7 +143,7 @@ type workload struct {
 
 func readState(ctx context.Context, cluster *client.Cluster, record *dockerproject.Project) (_ *state, err error) {
 	s := &state{namespace: cluster.Namespace, record: *record}
-	s.placement, err = placement.Read(ctx, cluster, s.namespace)
+	s.placement, err = live.PlacementOf(ctx, cluster, s.namespace)
 	if err != nil {
 		return nil, err
 	}

@@ -19,26 +19,8 @@ import (
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
-// Read returns the placement of a namespace, or nil for an ordinary project.
-func Read(ctx context.Context, cluster *client.Cluster, namespace string) (*inplace.Placement, error) {
-	version, err := cluster.Version(ctx, &skeinv1.VersionRequest{})
-	if err != nil {
-		return nil, err
-	}
-	return live.PlacementOf(ctx, cluster, version, namespace)
-}
-
 // CheckSupport returns an error unless the cluster accepts a placement from this user.
 func CheckSupport(ctx context.Context, cluster *client.Cluster) error {
-	version, err := cluster.Version(ctx, &skeinv1.VersionRequest{})
-	if err != nil {
-		return err
-	}
-	if !version.GetPlacesProjects() {
-		return clierr.Failed(`upgrade all nodes; "skein get nodes -o wide" shows their versions`,
-			"a project cannot run in place while a node has a version before 0.7.0")
-	}
-
 	allowed, err := MayWrite(ctx, cluster)
 	if err != nil || allowed {
 		return err

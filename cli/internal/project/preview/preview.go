@@ -9,8 +9,6 @@ import (
 	"strings"
 	"time"
 
-	"connectrpc.com/connect/v2"
-
 	"github.com/skein-dev/skein/cli/compose"
 	"github.com/skein-dev/skein/cli/internal/client"
 	"github.com/skein-dev/skein/cli/internal/clierr"
@@ -21,7 +19,6 @@ import (
 	"github.com/skein-dev/skein/cli/internal/project/lifecycle"
 	"github.com/skein-dev/skein/cli/internal/project/live"
 	"github.com/skein-dev/skein/cli/internal/project/options"
-	"github.com/skein-dev/skein/cli/internal/project/placement"
 	"github.com/skein-dev/skein/cli/internal/project/volumes"
 	"github.com/skein-dev/skein/cli/internal/releasewatch"
 	"github.com/skein-dev/skein/cli/internal/resource"
@@ -160,13 +157,7 @@ func (p *Preview) check(ctx context.Context) (err error) {
 
 func (p *Preview) set(ctx context.Context, dryRun bool) (*skeinv1.SetProjectCopyResponse, error) {
 	p.request.DryRun = dryRun
-
-	resp, err := p.cluster.SetProjectCopy(client.Idempotent(ctx), p.request)
-	if connect.CodeOf(err) == connect.CodeUnimplemented {
-		return nil, clierr.Failed("upgrade all nodes", "the cluster runs an older version that does not support copies of projects")
-	}
-
-	return resp, err
+	return p.cluster.SetProjectCopy(client.Idempotent(ctx), p.request)
 }
 
 // match finds the source's claim for each volume of the project.
@@ -176,7 +167,7 @@ func (p *Preview) match(ctx context.Context, project *compose.Manifest, source s
 		return err
 	}
 
-	placed, err := placement.Read(ctx, p.cluster, source)
+	placed, err := live.PlacementOf(ctx, p.cluster, source)
 	if err != nil {
 		return err
 	}

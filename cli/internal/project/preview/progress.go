@@ -6,8 +6,6 @@ import (
 	"sync"
 	"time"
 
-	"connectrpc.com/connect/v2"
-
 	"github.com/skein-dev/skein/cli/internal/output"
 	"github.com/skein-dev/skein/internal/text/bytesize"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
@@ -56,10 +54,7 @@ func (p *Preview) pollProgress(ctx context.Context, interval time.Duration, show
 		case <-time.After(interval):
 		}
 
-		resp, err := p.cluster.GetFillProgress(ctx, request)
-		if connect.CodeOf(err) == connect.CodeUnimplemented { // release 0.5.0
-			return
-		}
+		resp, _ := p.cluster.GetFillProgress(ctx, request) // the fill reports its own errors
 		if resp.GetDoneBytes() > 0 {
 			show(resp.GetDoneBytes(), resp.GetTotalBytes())
 		}

@@ -66,7 +66,7 @@ func unusedEnvSecrets(ctx context.Context, cluster *client.Cluster, m *manifest.
 			break
 		}
 		resp, err := cluster.Get(ctx, &skeinv1.GetRequest{Kind: kind, Namespace: cluster.Namespace, Format: skeinv1.Format_FORMAT_JSON})
-		if err != nil && connect.CodeOf(err) != connect.CodeInvalidArgument { // an older cluster lacks the kind
+		if err != nil {
 			return nil, err
 		}
 		keepNamedIn(resp.GetDocument())

@@ -35,7 +35,6 @@ func TestUnusedEnvSecrets(t *testing.T) {
 		want     []string
 	}{
 		"all kinds":       {nil, []string{"unused", "old-file"}},
-		"older cluster":   {map[string]connect.Code{"statefulsets": connect.CodeInvalidArgument}, []string{"unused", "in-statefulsets", "old-file"}},
 		"unreadable kind": {map[string]connect.Code{"pods": connect.CodeUnavailable}, nil},
 	} {
 		cluster := &client.Cluster{ClusterServiceClient: clitest.ListsByKind{Documents: documents, Failures: tt.failures}, Namespace: "shop"}

@@ -11,7 +11,6 @@ import (
 	"strings"
 
 	"github.com/skein-dev/skein/cli/compose"
-	"github.com/skein-dev/skein/cli/internal/client"
 	"github.com/skein-dev/skein/cli/internal/clierr"
 	"github.com/skein-dev/skein/cli/internal/localfiles"
 	"github.com/skein-dev/skein/cli/internal/output"
@@ -55,37 +54,6 @@ func (v *Setup) copyDir(ctx context.Context, dir compose.LocalCopy, node string)
 	return out.GetNode(), nil
 }
 
-// syncDir copies the files that the user has edited since the last apply into dir's volume. If a
-// service has also changed any of those files, it copies none of them, because the files may depend
-// on each other, as those of a database do. It never deletes files.
-//
-// A release that the cluster runs does not need it.
-func (v *Setup) syncDir(ctx context.Context, dir compose.LocalCopy) error {
-	if err := v.applyClaimsIfDeleted(ctx, dir.Claim); err != nil {
-		return err
-	}
-	supported, err := localfiles.Supported(ctx, v.Cluster)
-	if err != nil {
-		return err
-	}
-
-	checker := localfiles.Checker{Session: v.Session, Cluster: v.Cluster}
-	if supported {
-		return localfiles.Sync(ctx, checker, dir)
-	}
-	return v.fallback(ctx, v, checker, dir)
-}
-
-// A SyncFunc writes the edits of dir into its volume, on a cluster that cannot do so itself.
-type SyncFunc func(ctx context.Context, v *Setup, checker localfiles.Checker, dir compose.LocalCopy) error
-
-// Replace replaces the volume of dir with a new one that has the local files.
-func (v *Setup) Replace(ctx context.Context, dir compose.LocalCopy) error {
-	start := &skeinv1.RestoreVolumeStart{Claim: dir.Claim, Replace: true, WaitMs: -1}
-	_, err := v.restore(ctx, start, func(a *volumeArchive) error { return a.addTree(dir) })
-	return err
-}
-
 // applyClaimsIfDeleted recreates a deleted claim whose data was retained.
 func (v *Setup) applyClaimsIfDeleted(ctx context.Context, claim string) error {
 	if v.volumes[claim].GetKeptUntil() == 0 {
@@ -109,9 +77,6 @@ func (v *Setup) restore(ctx context.Context, start *skeinv1.RestoreVolumeStart, 
 	var out *skeinv1.RestoreVolumeResponse
 	err := v.Cluster.Repeat(ctx, func(ctx context.Context) (err error) {
 		out, err = v.sendVolume(ctx, start, fill)
-		if err != nil && start.GetReplace() {
-			return client.Final(err) // a second restore would set aside what the restarted Pods have written
-		}
 		return err
 	})
 	return out, err
@@ -151,10 +116,6 @@ type volumeArchive struct {
 }
 
 func (v *Setup) writeArchive(ctx context.Context, w io.Writer, claim string, fill func(*volumeArchive) error) error {
-	skipsHoles, err := localfiles.Supported(ctx, v.Cluster)
-	if err != nil {
-		return err
-	}
 	bar := output.NewBar(output.NewProgress(v.Redraw, true, v.Columns), "copying to "+claim, v.Now)
 	defer bar.Clear()
 	progress := func(int64, int64) {}
@@ -162,7 +123,7 @@ func (v *Setup) writeArchive(ctx context.Context, w io.Writer, claim string, fil
 		progress = bar.Set
 	}
 
-	about := volumearchive.About{Claim: v.Cluster.Namespace + "/" + claim, Moment: v.Now(), Size: spec.DefaultClaimSize, SkipsHoles: skipsHoles}
+	about := volumearchive.About{Claim: v.Cluster.Namespace + "/" + claim, Moment: v.Now(), Size: spec.DefaultClaimSize}
 	out, err := volumearchive.NewWriter(w, about)
 	if err != nil {
 		return err

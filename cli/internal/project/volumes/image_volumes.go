@@ -108,7 +108,7 @@ func (v *Setup) readImageVolume(ctx context.Context, from unsavedVolume, add fun
 		_, rest, _ := strings.Cut(name, "/")
 		return path.Clean("./" + rest)
 	}
-	err := v.ReadMount(ctx, from.pod, from.claim.Container, from.claim.Target, func(h *tar.Header, content io.Reader) error {
+	err := v.readMount(ctx, from.pod, from.claim.Container, from.claim.Target, func(h *tar.Header, content io.Reader) error {
 		if inData(h.Name) == "." && h.Typeflag != tar.TypeDir {
 			return fmt.Errorf("%s is not a directory", from.claim.Target)
 		}
@@ -121,11 +121,11 @@ func (v *Setup) readImageVolume(ctx context.Context, from unsavedVolume, add fun
 // maxLinks is the number of symbolic links that Linux follows in one path.
 const maxLinks = 40
 
-// ReadMount is like ReadFiles, but reads the target of a mount. If the image has a symbolic link at
-// that path, the volume is mounted at the link's destination, so ReadMount follows the link.
-func (v *Setup) ReadMount(ctx context.Context, pod *skeinv1.ObjectRef, container, target string, visit func(*tar.Header, io.Reader) error) error {
+// readMount is like readFiles, but reads the target of a mount. If the image has a symbolic link at
+// that path, the volume is mounted at the link's destination, so readMount follows the link.
+func (v *Setup) readMount(ctx context.Context, pod *skeinv1.ObjectRef, container, target string, visit func(*tar.Header, io.Reader) error) error {
 	return followLinks(target, visit, func(name string, visit func(*tar.Header, io.Reader) error) error {
-		return v.ReadFiles(ctx, pod, container, name, visit)
+		return v.readFiles(ctx, pod, container, name, visit)
 	})
 }
 
@@ -154,8 +154,8 @@ func followLinks(target string, visit func(*tar.Header, io.Reader) error, read f
 	return fmt.Errorf("read %s: too many levels of symbolic links", target)
 }
 
-// ReadFiles calls visit for a file or directory in a container, and for everything below it.
-func (v *Setup) ReadFiles(ctx context.Context, pod *skeinv1.ObjectRef, container, name string, visit func(*tar.Header, io.Reader) error) error {
+// readFiles calls visit for a file or directory in a container, and for everything below it.
+func (v *Setup) readFiles(ctx context.Context, pod *skeinv1.ObjectRef, container, name string, visit func(*tar.Header, io.Reader) error) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	stream, err := v.Cluster.CopyOut(ctx, &skeinv1.CopyOutRequest{Pod: pod, Container: container, Path: name})

@@ -102,7 +102,7 @@ func (v *Setup) bind(ctx context.Context, group *compose.VolumeGroup, claims []s
 	if err != nil {
 		return "", err
 	}
-	ref, err := v.CreatePod(ctx, "placement", placeholderSpec(group, claims, existing, node))
+	ref, err := v.createPod(ctx, "placement", placeholderSpec(group, claims, existing, node))
 	if err != nil {
 		return "", err
 	}
@@ -176,8 +176,8 @@ func placeholderSpec(group *compose.VolumeGroup, claims, existing []string, node
 	return spec
 }
 
-// CreatePod creates a short-lived Pod. The caller deletes it.
-func (v *Setup) CreatePod(ctx context.Context, purpose string, spec map[string]any) (*skeinv1.Applied, error) {
+// createPod creates a short-lived Pod. The caller deletes it.
+func (v *Setup) createPod(ctx context.Context, purpose string, spec map[string]any) (*skeinv1.Applied, error) {
 	spec["restartPolicy"] = "Never"
 	spec["terminationGracePeriodSeconds"] = 0
 	spec["activeDeadlineSeconds"] = 600

@@ -28,10 +28,9 @@ type Setup struct {
 	Pods     []live.Pod
 	Wait     *wait.Waiter // enabled even with --no-wait, because later steps depend on it
 
-	volumes  map[string]*skeinv1.VolumeInfo // volumes that hold data, by claim
-	oneOff   bool                           // for "run": running containers are not about to be replaced
-	fallback SyncFunc                       // nil if the release writes the edits of local files
-	claimed  bool                           // the claims of the manifest have been applied
+	volumes map[string]*skeinv1.VolumeInfo // volumes that hold data, by claim
+	oneOff  bool                           // for "run": running containers are not about to be replaced
+	claimed bool                           // the claims of the manifest have been applied
 }
 
 // NewSetup reads the volumes and the Pods of a project.
@@ -62,29 +61,26 @@ func Fill(ctx context.Context, opt *options.Options, cluster *client.Cluster, m 
 		}
 	}
 
-	return newClaims, v.PrepareAll(ctx, nil)
+	return newClaims, v.prepareAll(ctx)
 }
 
-// PrepareAll prepares every volume of the project. If fallback is nil, it leaves the edits of local files
-// to the release.
-func (v *Setup) PrepareAll(ctx context.Context, fallback SyncFunc) error {
+// prepareAll prepares every volume of the project. It leaves the edits of local files to the release.
+func (v *Setup) prepareAll(ctx context.Context) error {
 	warnSharedNames(ctx, v.Options, v.Cluster, v.Manifest.Project)
 	warnSharedDirs(ctx, v.Session, v.Cluster, v.Manifest.Project)
 	v.warnUnmounted()
 
-	v.fallback = fallback
 	return v.prepareGroups(ctx, func(string) bool { return true })
 }
 
 // PrepareForRun prepares only the volumes in m, which is the part of a project that a one-off
 // Pod needs. It replaces no workload.
-func PrepareForRun(ctx context.Context, opt *options.Options, cluster *client.Cluster, m *manifest.Manifest, request *skeinv1.ApplyRequest, fallback SyncFunc) error {
+func PrepareForRun(ctx context.Context, opt *options.Options, cluster *client.Cluster, m *manifest.Manifest, request *skeinv1.ApplyRequest) error {
 	v, err := NewSetup(ctx, opt, cluster, m, request)
 	if err != nil {
 		return err
 	}
 	v.oneOff = true
-	v.fallback = fallback
 	return v.prepareGroups(ctx, func(claim string) bool {
 		return slices.ContainsFunc(m.Documents, func(d compose.Document) bool { return d.Object == "persistentvolumeclaim/"+claim })
 	})
@@ -147,12 +143,8 @@ func (v *Setup) prepareGroup(ctx context.Context, group *compose.VolumeGroup) er
 			copies = append(copies, func(node string) (string, error) {
 				return v.copyDir(ctx, v.Manifest.Project.LocalCopies[dirIndex], node)
 			})
-		case dirIndex >= 0 && v.fallback == nil:
-			if err := v.applyClaimsIfDeleted(ctx, claim); err != nil {
-				return err
-			}
 		case dirIndex >= 0:
-			if err := v.syncDir(ctx, v.Manifest.Project.LocalCopies[dirIndex]); err != nil {
+			if err := v.applyClaimsIfDeleted(ctx, claim); err != nil {
 				return err
 			}
 		case v.volumes[claim] == nil:

@@ -5,10 +5,11 @@
 package skeinv1connect
 
 import (
-	connect "connectrpc.com/connect/v2"
 	context "context"
-	v1 "github.com/skein-dev/skein/proto/skein/v1"
 	sync "sync"
+
+	connect "connectrpc.com/connect/v2"
+	v1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
 const (
@@ -83,8 +84,8 @@ var (
 type ReleaseFileServiceClient interface {
 	// UploadFiles stores new versions of the files of one claim. It does not change the claim.
 	UploadFiles(context.Context) (ReleaseFileServiceUploadFilesClientStream, error)
-	// WriteFiles writes uploaded files into a claim outside a release, for a one-off Pod. It deletes no
-	// file, and does not change the claim's annotations. Repeating a request is safe.
+	// WriteFiles writes uploaded files into a claim outside a release, for "skein run" of 0.7.0. It deletes
+	// no file, and does not change the claim's annotations. Repeating a request is safe.
 	WriteFiles(context.Context, *v1.WriteFilesRequest) (*v1.WriteFilesResponse, error)
 	// CheckFiles compares the files that differ between two indexes with those in a claim's volume. It
 	// needs no upload, and changes nothing.
@@ -131,8 +132,8 @@ func (s ReleaseFileServiceUploadFilesClientStream) CloseAndReceive() (*v1.Upload
 type ReleaseFileServiceHandler interface {
 	// UploadFiles stores new versions of the files of one claim. It does not change the claim.
 	UploadFiles(context.Context, ReleaseFileServiceUploadFilesServerStream) (*v1.UploadFilesResponse, error)
-	// WriteFiles writes uploaded files into a claim outside a release, for a one-off Pod. It deletes no
-	// file, and does not change the claim's annotations. Repeating a request is safe.
+	// WriteFiles writes uploaded files into a claim outside a release, for "skein run" of 0.7.0. It deletes
+	// no file, and does not change the claim's annotations. Repeating a request is safe.
 	WriteFiles(context.Context, *v1.WriteFilesRequest) (*v1.WriteFilesResponse, error)
 	// CheckFiles compares the files that differ between two indexes with those in a claim's volume. It
 	// needs no upload, and changes nothing.

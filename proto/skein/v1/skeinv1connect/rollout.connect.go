@@ -5,10 +5,11 @@
 package skeinv1connect
 
 import (
-	connect "connectrpc.com/connect/v2"
 	context "context"
-	v1 "github.com/skein-dev/skein/proto/skein/v1"
 	sync "sync"
+
+	connect "connectrpc.com/connect/v2"
+	v1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
 const (
@@ -175,8 +176,7 @@ type RolloutServiceClient interface {
 	WatchRelease(context.Context, *v1.WatchReleaseRequest) (RolloutServiceWatchReleaseClientStream, error)
 	// CancelRelease cancels the steps of a release that have not begun.
 	CancelRelease(context.Context, *v1.CancelReleaseRequest) (*v1.CancelReleaseResponse, error)
-	// RecordRelease reserves a project for a client. It also records the releases of clients that apply
-	// the objects themselves. Repeating a request is safe.
+	// RecordRelease takes, renews or ends a client's reservation of a project. Repeating a request is safe.
 	RecordRelease(context.Context, *v1.RecordReleaseRequest) (*v1.RecordReleaseResponse, error)
 	// ListShownWarnings and RecordShownWarnings keep track of the warnings that a project's last
 	// successful apply had, so that the next one prints only new ones.
@@ -256,8 +256,7 @@ type RolloutServiceHandler interface {
 	WatchRelease(context.Context, *v1.WatchReleaseRequest, RolloutServiceWatchReleaseServerStream) error
 	// CancelRelease cancels the steps of a release that have not begun.
 	CancelRelease(context.Context, *v1.CancelReleaseRequest) (*v1.CancelReleaseResponse, error)
-	// RecordRelease reserves a project for a client. It also records the releases of clients that apply
-	// the objects themselves. Repeating a request is safe.
+	// RecordRelease takes, renews or ends a client's reservation of a project. Repeating a request is safe.
 	RecordRelease(context.Context, *v1.RecordReleaseRequest) (*v1.RecordReleaseResponse, error)
 	// ListShownWarnings and RecordShownWarnings keep track of the warnings that a project's last
 	// successful apply had, so that the next one prints only new ones.

@@ -1,4 +1,4 @@
-package launch
+package oneoff
 
 import (
 	"context"
@@ -12,9 +12,30 @@ import (
 	"github.com/skein-dev/skein/cli/internal/cmdutil"
 	"github.com/skein-dev/skein/cli/internal/project/jobs"
 	"github.com/skein-dev/skein/cli/internal/project/live"
+	"github.com/skein-dev/skein/cli/internal/textutil"
 	"github.com/skein-dev/skein/internal/project/depgraph"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
+
+// AwaitDependencies returns when the dependencies of the service are met. shown has the names of the Jobs
+// whose output the user has already seen.
+func (p *Part) AwaitDependencies(ctx context.Context, shown map[string]bool) error {
+	if p.opt.NoDeps {
+		return nil
+	}
+
+	for _, d := range p.Manifest.Project.Dependencies(p.Workload.Service) {
+		err := p.await(ctx, d, shown)
+		switch {
+		case err == nil:
+		case !d.Optional || ctx.Err() != nil:
+			return err
+		default:
+			fmt.Fprintf(p.opt.Session.Stderr, "warning: optional dependency %s failed: %s\n", textutil.Sanitize(d.Service), textutil.Sanitize(clierr.From(err).Message))
+		}
+	}
+	return nil
+}
 
 // errGoalMet ends the wait for a dependency early.
 var errGoalMet = errors.New("the dependency is met")
@@ -54,26 +75,35 @@ const dependencyPoll = 250 * time.Millisecond
 // The server-side wait reports progress, and ends when the workload converges or fails. await also
 // polls the Pods, because that detects sooner that a container has started, exited or become
 // unhealthy.
-func (l *launch) await(ctx context.Context, d compose.Dependency, applied *skeinv1.Applied) error {
-	workload, changed := l.workload(d.On)
+func (p *Part) await(ctx context.Context, d compose.Dependency, shown map[string]bool) error {
+	workload := *p.Manifest.Project.Workload(d.On)
+	applied := &skeinv1.Applied{Object: live.ObjectRef(p.cluster, workload), Awaitable: true}
 	if workload.IsJob() && d.Condition == depgraph.Completed {
-		return jobs.Await(ctx, l.opt, l.cluster, applied)
+		if p.starts(workload.App()) && !shown[workload.Name()] {
+			return jobs.Stream(ctx, p.opt, p.cluster, applied)
+		}
+		return jobs.Await(ctx, p.opt, p.cluster, applied)
 	}
+
 	check := func(ctx context.Context) error {
-		pods, err := live.List[live.ServicePod](ctx, l.cluster, "pods", compose.PartOf+"="+l.cluster.Namespace+",app="+workload.App())
+		pods, err := live.List[live.ServicePod](ctx, p.cluster, "pods", compose.PartOf+"="+p.cluster.Namespace+",app="+workload.App())
 		if err != nil {
 			return nil //nolint:nilerr // the server-side wait reports persistent failures
 		}
 		for _, pod := range pods {
-			old := changed && slices.ContainsFunc(l.pods, func(p live.ServicePod) bool { return p.Metadata.Name == pod.Metadata.Name })
-			if err := podVerdict(&pod, d); err != nil && !old && pod.Metadata.Deleted == nil {
+			if err := podVerdict(&pod, d); err != nil && !p.outdatedPods[pod.Metadata.Name] && pod.Metadata.Deleted == nil {
 				return err
 			}
 		}
 		return nil
 	}
-	wait := *l.wait
-	if !l.opt.TimeoutSet {
+
+	wait, err := p.opt.NewWaiter(p.cluster)
+	if err != nil {
+		return err
+	}
+	wait.Disabled = false // --no-wait concerns only the one-off Pod
+	if !p.opt.TimeoutSet {
 		wait.Timeout += d.Timeout
 	}
 	ctx, cancel := context.WithTimeout(ctx, wait.Timeout+2*cmdutil.WaitGrace)

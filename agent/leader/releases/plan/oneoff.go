@@ -1,0 +1,54 @@
+package plan
+
+import (
+	"slices"
+
+	"github.com/skein-dev/skein/agent/object/release"
+)
+
+// AddLiveServices completes a run that was compiled from only a part of the project. It adds steps without
+// work for two kinds of live services: those that its own services wait for, and those that must not be
+// rolled back because the run that it replaces has migrated their data. earlier may be nil.
+func AddLiveServices(run, earlier *release.Run, in Input) {
+	var added []release.Step
+	for _, workload := range in.Live.Workloads() {
+		name := ServiceOf(workload)
+		isAdded := slices.ContainsFunc(added, func(s release.Step) bool { return s.Service == name })
+		if isAdded || run.Step(name) != nil {
+			continue
+		}
+
+		step := release.Step{Service: name, Workload: RefOf(workload), Program: ProgramOf(workload), State: release.StepUpdated}
+		step.Migrated = hasMigrated(earlier, &step)
+		if addNeedsOf(run, in, name) || step.Migrated {
+			added = append(added, step)
+		}
+	}
+	run.Steps = slices.Insert(run.Steps, 1, added...)
+}
+
+// addNeedsOf makes the steps of a run wait for a service, and reports whether any does.
+func addNeedsOf(run *release.Run, in Input, service string) (needed bool) {
+	if in.Unordered {
+		return false
+	}
+
+	for i := range run.Steps {
+		step := &run.Steps[i]
+		for _, e := range in.Dependencies[step.Service] {
+			if e.On == service {
+				step.Needs = append(step.Needs, e)
+				needed = true
+			}
+		}
+	}
+	return needed
+}
+
+func hasMigrated(run *release.Run, live *release.Step) bool {
+	if run == nil {
+		return false
+	}
+	step := run.Step(live.Service)
+	return step != nil && step.Migrated && step.Program == live.Program
+}
