@@ -29,6 +29,7 @@ import (
 	"github.com/skein-dev/skein/agent/cluster/hostnet"
 	"github.com/skein-dev/skein/agent/cluster/migrate"
 	"github.com/skein-dev/skein/agent/leader"
+	"github.com/skein-dev/skein/agent/leader/pathmoves"
 	"github.com/skein-dev/skein/agent/network/dataplane"
 	"github.com/skein-dev/skein/agent/network/hostfirewall"
 	"github.com/skein-dev/skein/agent/network/readiness"
@@ -237,6 +238,7 @@ func (a *Agent) assemble() error {
 		Objects:        func() *store.Store { return a.api.Store },
 		Files:          a.releaseFiles,
 		Aggregated:     func() leader.AggregatedAPIs { return a.api.Aggregated },
+		PathMoves:      func() pathmoves.API { return a.api.PathMoves },
 		ActAs:          a.actAs,
 		CA:             a.id.CA(),
 		ClusterID:      a.id.ClusterID(),
@@ -295,6 +297,7 @@ func (a *Agent) assemble() error {
 	a.announceImageRebuild()
 	a.openInspection()
 	a.api.PathMoves.Local = a.replica.Store
+	a.api.PathMoves.Activity = a.leader.PathMoveActivity
 	a.api.PathMoves.DataDir = a.cfg.DataDir
 	a.api.PathMoves.Vanished = a.node.VanishedHostPath
 	a.volumeManager = a.newVolumeManager()
@@ -305,7 +308,6 @@ func (a *Agent) assemble() error {
 	a.raft.Lead(a.api.ReplicateImages)
 	a.raft.Lead(a.api.RunImageExpiry)
 	a.raft.Lead(a.api.ProjectCopies.Run)
-	a.raft.Lead(a.api.PathMoves.Run)
 	a.notifier = a.newNotifier()
 	a.raft.Lead(a.notifier.Lead)
 	return nil

@@ -145,6 +145,7 @@ var leaderImports = map[string][]string{
 	"holds":                 {"cache", "controller"},
 	"listings":              {"cache", "controller"},
 	"maintenance":           {"cache", "controller"},
+	"pathmoves":             nil,
 	"policystatus":          {"cache", "controller"},
 	"quotastatus":           {"cache", "controller"},
 	"backupschedule":        {"cache", "controller"},

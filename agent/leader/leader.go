@@ -9,7 +9,7 @@
 //	       → workload/deployment · workload/statefulset · workload/job · workload/daemonset · workload/replicaset
 //	       → disruption · nodehealth · gc · autoscale
 //	       → workload
-//	       → cronjob · closure · releases · scheduler · service · ingress · volume/* · backupschedule · maintenance · certificate · autopilot · ipam · addressroute · dnsrecords · quotastatus · policystatus · apiservices · listings · holds
+//	       → cronjob · closure · releases · scheduler · service · ingress · volume/* · backupschedule · maintenance · certificate · autopilot · ipam · addressroute · dnsrecords · quotastatus · policystatus · apiservices · listings · holds · pathmoves
 //	       → controller → cache
 //
 // Every controller reads the cache, which follows the store, plans without side effects, and
@@ -50,6 +50,7 @@ import (
 	"github.com/skein-dev/skein/agent/leader/maintenance"
 	"github.com/skein-dev/skein/agent/leader/namespaces"
 	"github.com/skein-dev/skein/agent/leader/nodehealth"
+	"github.com/skein-dev/skein/agent/leader/pathmoves"
 	"github.com/skein-dev/skein/agent/leader/policystatus"
 	"github.com/skein-dev/skein/agent/leader/preemption"
 	"github.com/skein-dev/skein/agent/leader/projectnetworks"
@@ -129,6 +130,8 @@ type Config struct {
 	DataWork func(namespace string, claims []string) string
 	// Files returns the store of local files. If nil, releases that change such files are refused.
 	Files func() write.Files
+	// PathMoves returns the access to host paths. If nil, their moves do not run.
+	PathMoves func() pathmoves.API
 	// ActAs lets a release write as its submitter. See releases.Config.
 	ActAs func(context.Context, *release.Submitter) (write.Actor, error)
 	// Aggregated returns the client for the servers of APIServices. If nil, none is called.
@@ -202,6 +205,7 @@ type leadership struct {
 	sleep       *sleep.Controller
 	garbage     *gc.Collector
 	rebalancer  *rebalance.Controller
+	pathMoves   *pathmoves.Controller // may be nil
 	owners      workload.Planners
 	controllers []*controller.Controller
 }
@@ -241,6 +245,9 @@ func (l *Leader) newLeadership(log *slog.Logger) *leadership {
 	r.controllers = append(r.controllers, projectnetworks.New(t))
 	if l.cfg.Objects != nil {
 		r.controllers = append(r.controllers, gatewayaddress.New(t, l.cfg.Objects()).Controller())
+	}
+	if l.cfg.PathMoves != nil {
+		r.pathMoves = pathmoves.New(pathmoves.Config{Consensus: l.cfg.Consensus, API: l.cfg.PathMoves(), Volumes: l, Now: l.cfg.Now, Logger: log})
 	}
 	if l.cfg.Aggregated != nil {
 		gc.APIs = l.cfg.Aggregated()
@@ -325,6 +332,9 @@ func (l *Leader) Run(ctx context.Context, term uint64) error {
 		if l.cfg.Maintenance != nil {
 			spread := func(ctx context.Context) error { return r.rebalancer.Run(ctx, rebalance.Request{}, nil) }
 			group.Go(func() error { return maintenance.New(r.Term, l.cfg.Maintenance, spread).Run(ctx) })
+		}
+		if r.pathMoves != nil {
+			group.Go(func() error { return r.pathMoves.Run(ctx) })
 		}
 		if l.cfg.Registry != nil {
 			group.Go(func() error { return r.updates.Run(ctx) })
@@ -470,6 +480,15 @@ func (l *Leader) ReportVolumes(ctx context.Context, node string, batch []reports
 		return consensus.ErrNotLeader
 	}
 	return r.volumes.Report(ctx, node, batch)
+}
+
+// PathMoveActivity returns what the move of a project's host paths is doing, if this node runs it.
+func (l *Leader) PathMoveActivity(namespace string) (pathmoves.Activity, bool) {
+	r := l.active()
+	if r == nil || r.pathMoves == nil {
+		return pathmoves.Activity{}, false
+	}
+	return r.pathMoves.Activity(namespace)
 }
 
 // Throttles lists the actions that the leader is currently delaying. It returns nil on other nodes.

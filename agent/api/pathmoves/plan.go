@@ -210,7 +210,7 @@ func checkUser(obj object.Object, v inplace.Volume) error {
 	mounts, _ := placement.MountsOf(template)
 	for i := range template.Spec.Volumes {
 		source := &template.Spec.Volumes[i]
-		if !uses(source, v) {
+		if !placement.Uses(source, v) {
 			continue
 		}
 
@@ -232,20 +232,6 @@ func checkUser(obj object.Object, v inplace.Volume) error {
 		}
 	}
 	return nil
-}
-
-func usesAny(spec *corev1.PodSpec, volumes []inplace.Volume) bool {
-	return slices.ContainsFunc(spec.Volumes, func(source corev1.Volume) bool {
-		return slices.ContainsFunc(volumes, func(v inplace.Volume) bool { return uses(&source, v) })
-	})
-}
-
-// uses reports whether a Pod's volume has a part of the data of v, in either place.
-func uses(source *corev1.Volume, v inplace.Volume) bool {
-	if claim := source.PersistentVolumeClaim; claim != nil {
-		return claim.ClaimName == v.Claim
-	}
-	return source.HostPath != nil && inplace.Within(path.Clean(source.HostPath.Path), v.Path)
 }
 
 // inspect has the node check a path, and completes v.
@@ -417,7 +403,7 @@ func (p *planner) claimName(v inplace.Volume, planned []inplace.Volume) string {
 // planClaims lists the claims of the services that a move frees from the node, or ties to it.
 func (p *planner) planClaims(move *inplace.Move, selected []string) {
 	after := p.project.DeepCopyObject().(*placement.ProjectPlacement)
-	recordVolumes(&after.Status, move)
+	after.Status.Record(move)
 
 	claims := map[string]bool{}
 	for _, obj := range p.users {
@@ -456,19 +442,6 @@ func (p *planner) planClaims(move *inplace.Move, selected []string) {
 		}
 	}
 	slices.Sort(move.Claims)
-}
-
-// recordVolumes changes a status to the result of a move.
-func recordVolumes(status *inplace.Status, move *inplace.Move) {
-	for _, v := range move.Volumes {
-		status.Volumes = slices.DeleteFunc(status.Volumes, func(other inplace.Volume) bool { return other.Path == v.Path })
-		switch {
-		case !move.Back:
-			status.Volumes = append(status.Volumes, v)
-		case !slices.Contains(status.Returned, v.Path):
-			status.Returned = append(status.Returned, v.Path)
-		}
-	}
 }
 
 // checkIdle refuses a move while a release, a trial or an undo changes the project, or while Docker may

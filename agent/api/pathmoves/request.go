@@ -12,6 +12,7 @@ import (
 	appsv1 "k8s.io/api/apps/v1"
 
 	"github.com/skein-dev/skein/agent/api/backend"
+	"github.com/skein-dev/skein/agent/leader/pathmoves"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/kind"
 	"github.com/skein-dev/skein/agent/object/placement"
@@ -68,7 +69,7 @@ func (s *Server) stoppedServices(p *placement.ProjectPlacement) (names []string,
 	}
 
 	for _, obj := range workloads {
-		if !hasEnded(obj) && usesAny(templateOf(obj).Spec, p.Status.Move.Volumes) {
+		if !hasEnded(obj) && placement.UsesAny(templateOf(obj).Spec, p.Status.Move.Volumes) {
 			names = append(names, obj.GetName())
 		}
 	}
@@ -186,7 +187,7 @@ func (s *Server) follow(ctx context.Context, namespace, id string, timeout time.
 	ticker := time.NewTicker(pollInterval)
 	defer ticker.Stop()
 
-	var last activity
+	var last pathmoves.Activity
 	deadline := time.Now().Add(timeout)
 	for s.Cfg.Consensus.IsLeader() {
 		current, outcome, err := s.progress(namespace, id)
@@ -206,7 +207,7 @@ func (s *Server) follow(ctx context.Context, namespace, id string, timeout time.
 		}
 		if time.Now().After(deadline) {
 			return send(&skeinv1.AwaitResponse{
-				Done: true, ExitCode: backend.ExitPending, Summary: last.summary, Error: "no progress for " + timeout.String() + ": " + last.summary,
+				Done: true, ExitCode: backend.ExitPending, Summary: last.Summary, Error: "no progress for " + timeout.String() + ": " + last.Summary,
 				Hint: "the cluster continues; to watch it, run the same command again",
 			})
 		}
@@ -220,16 +221,16 @@ func (s *Server) follow(ctx context.Context, namespace, id string, timeout time.
 	return backend.ErrNotLeader
 }
 
-func sendChanges(current, last activity, send func(*skeinv1.AwaitResponse) error) error {
-	if current.summary != last.summary {
-		if err := send(&skeinv1.AwaitResponse{Summary: current.summary}); err != nil {
+func sendChanges(current, last pathmoves.Activity, send func(*skeinv1.AwaitResponse) error) error {
+	if current.Summary != last.Summary {
+		if err := send(&skeinv1.AwaitResponse{Summary: current.Summary}); err != nil {
 			return err
 		}
 	}
-	if current.transfer == "" {
+	if current.Transfer == "" {
 		return nil
 	}
-	return send(&skeinv1.AwaitResponse{Transfer: current.transfer})
+	return send(&skeinv1.AwaitResponse{Transfer: current.Transfer})
 }
 
 func failed(hint, format string, args ...any) *skeinv1.AwaitResponse {
@@ -237,67 +238,67 @@ func failed(hint, format string, args ...any) *skeinv1.AwaitResponse {
 }
 
 // progress returns what a move is doing, or else its outcome.
-func (s *Server) progress(namespace, id string) (activity, *skeinv1.AwaitResponse, error) {
+func (s *Server) progress(namespace, id string) (pathmoves.Activity, *skeinv1.AwaitResponse, error) {
 	p, err := object.PlacementOf(s.Cfg.Consensus.Store(), namespace)
 	switch {
 	case err != nil:
-		return activity{}, nil, err
+		return pathmoves.Activity{}, nil, err
 	case p == nil || p.Status.Move == nil || p.Status.Move.ID != id:
-		return activity{}, failed("run the command again", "the placement of project %s was changed by another command", namespace), nil
+		return pathmoves.Activity{}, failed("run the command again", "the placement of project %s was changed by another command", namespace), nil
 	}
 
 	move := p.Status.Move
 	switch {
 	case move.Active():
-		current, known := s.activity.Load(namespace)
+		current, known := s.Activity(namespace)
 		if !known {
-			return activity{summary: "preparing"}, nil, nil
+			return pathmoves.Activity{Summary: "preparing"}, nil, nil
 		}
-		return current.(activity), nil, nil
+		return current, nil, nil
 	case move.Error != "":
-		return activity{}, failed("remove the cause, and run the same command again", "%s; the move was canceled, and the data is where it was", move.Error), nil
+		return pathmoves.Activity{}, failed("remove the cause, and run the same command again", "%s; the move was canceled, and the data is where it was", move.Error), nil
 	}
 
 	for _, claim := range move.Claims {
-		if waiting, outcome := s.claimProgress(p, claim); waiting.summary != "" || outcome != nil {
+		if waiting, outcome := s.claimProgress(p, claim); waiting.Summary != "" || outcome != nil {
 			return waiting, outcome, nil
 		}
 	}
 	waiting, err := s.unreadyService(p)
 	if err != nil || waiting != "" {
-		return activity{summary: "waiting for " + waiting}, nil, err
+		return pathmoves.Activity{Summary: "waiting for " + waiting}, nil, err
 	}
-	return activity{}, &skeinv1.AwaitResponse{Done: true, Summary: "done"}, nil
+	return pathmoves.Activity{}, &skeinv1.AwaitResponse{Done: true, Summary: "done"}, nil
 }
 
 // claimProgress returns what is left to do for one of the claims of a move that has ended.
-func (s *Server) claimProgress(p *placement.ProjectPlacement, claim string) (activity, *skeinv1.AwaitResponse) {
+func (s *Server) claimProgress(p *placement.ProjectPlacement, claim string) (pathmoves.Activity, *skeinv1.AwaitResponse) {
 	pv := s.VolumeOf(p.Namespace, claim)
 	if pv == nil {
-		return activity{}, nil
+		return pathmoves.Activity{}, nil
 	}
 	name := "persistentvolumeclaim/" + claim
 	recorded := s.VolumeState(pv)
 
 	switch move := recorded.Move; {
 	case move != nil && move.Problem != "":
-		return activity{summary: name + " is waiting: " + move.Problem}, nil
+		return pathmoves.Activity{Summary: name + " is waiting: " + move.Problem}, nil
 	case move.Converts():
-		return activity{summary: "mirroring " + name, transfer: fmt.Sprintf("mirroring %s: %d%%", name, move.Percent)}, nil
+		return pathmoves.Activity{Summary: "mirroring " + name, Transfer: fmt.Sprintf("mirroring %s: %d%%", name, move.Percent)}, nil
 	case move != nil:
-		return activity{summary: "moving " + name + " to " + move.To}, nil
+		return pathmoves.Activity{Summary: "moving " + name + " to " + move.To}, nil
 	case p.Status.Move.Back:
-		return activity{}, nil
+		return pathmoves.Activity{}, nil
 	case !storage.OwnershipOf(pv).Mirrored:
 		hint := fmt.Sprintf(`to try again, run "skein volume mirror %s -n %s"`, claim, p.Namespace)
-		return activity{}, failed(hint, "the data is in volumes, but %s is not mirrored%s", name, strings.TrimSuffix(": "+recorded.ConversionProblem, ": "))
+		return pathmoves.Activity{}, failed(hint, "the data is in volumes, but %s is not mirrored%s", name, strings.TrimSuffix(": "+recorded.ConversionProblem, ": "))
 	}
 
 	hasMirror := recorded.Mirror != nil && len(recorded.Mirror.InSync()) > 1
 	if !hasMirror && len(s.Cfg.Consensus.Store().List(object.KindNode, "", "")) >= storage.MinMirrorNodes {
-		return activity{summary: "waiting for a mirror of " + name + " to be in sync"}, nil
+		return pathmoves.Activity{Summary: "waiting for a mirror of " + name + " to be in sync"}, nil
 	}
-	return activity{}, nil
+	return pathmoves.Activity{}, nil
 }
 
 // unreadyService names a Deployment that a move has restarted and that is not ready, or returns "".

@@ -1,5 +1,5 @@
-// Package pathmoves moves the host paths of a project in place into mirrored volumes, and back. See
-// agent/object/placement/DESIGN.md.
+// Package pathmoves serves the requests that move the host paths of a project in place into mirrored
+// volumes, and back. agent/leader/pathmoves runs the moves. See agent/object/placement/DESIGN.md.
 package pathmoves
 
 import (
@@ -7,7 +7,6 @@ import (
 	"errors"
 	"io"
 	"net/http"
-	"sync"
 
 	"connectrpc.com/connect/v2"
 	"connectrpc.com/connect/v2/connecthttp"
@@ -16,6 +15,7 @@ import (
 	"github.com/skein-dev/skein/agent/api/backend"
 	"github.com/skein-dev/skein/agent/api/volumes"
 	"github.com/skein-dev/skein/agent/internal/keylock"
+	"github.com/skein-dev/skein/agent/leader/pathmoves"
 	"github.com/skein-dev/skein/consensus/state"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 	"github.com/skein-dev/skein/proto/skein/v1/skeinv1connect"
@@ -28,7 +28,7 @@ type Volumes interface {
 	UsedBytes(context.Context, *corev1.PersistentVolume) (int64, error)
 }
 
-// Server serves PathMoveService and PathMovePeerService, and runs the moves while this node leads.
+// Server serves PathMoveService and PathMovePeerService.
 type Server struct {
 	*backend.Server
 	Volumes Volumes
@@ -37,13 +37,11 @@ type Server struct {
 	Local    func() *state.Store     // returns the node's own copy of the cluster's state
 	DataDir  string                  // the agent's directory
 	Vanished func(dir string) string // returns a path in dir that has lost its files, or ""
+	// Activity returns what the leader's controller is doing for the move in a namespace.
+	Activity func(namespace string) (pathmoves.Activity, bool)
 
-	paths    keylock.Set // this node's paths on which a step is running
-	activity sync.Map    // the activity of each running move, by namespace
+	paths keylock.Set // this node's paths on which a step is running
 }
-
-// An activity is what a move is doing at the moment.
-type activity struct{ summary, transfer string }
 
 // New returns a Server.
 func New(b *backend.Server, v Volumes) *Server { return &Server{Server: b, Volumes: v} }

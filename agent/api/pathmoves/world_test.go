@@ -23,6 +23,7 @@ import (
 	"github.com/skein-dev/skein/agent/api/apitest"
 	"github.com/skein-dev/skein/agent/api/backend"
 	"github.com/skein-dev/skein/agent/api/volumes"
+	"github.com/skein-dev/skein/agent/leader/pathmoves"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/cluster"
 	"github.com/skein-dev/skein/agent/object/placement"
@@ -44,6 +45,7 @@ type world struct {
 	disk *disk
 	// stopLeader ends the term. startLeader begins another.
 	stopLeader func()
+	moves      atomic.Pointer[pathmoves.Controller] // of the current term
 }
 
 func newWorld(t *testing.T) *world {
@@ -57,11 +59,11 @@ func newWorld(t *testing.T) *world {
 
 	w.disk = &disk{world: w, dirs: map[string]string{}}
 	w.Backend.Cfg.Backups = w.disk
-	w.Backend.Cfg.Copies = w.disk
 	w.Server.PathMoves.Volumes = w.disk
 	w.Server.PathMoves.Local = w.Consensus.Store
 	w.Server.PathMoves.DataDir = root + "/skein"
 	w.Server.PathMoves.Vanished = func(string) string { return "" }
+	w.Server.PathMoves.Activity = func(namespace string) (pathmoves.Activity, bool) { return w.moves.Load().Activity(namespace) }
 
 	w.MustApply(w.placement("shop", "data", "data/in", "app.conf:ro") + "\n---\n" + w.deployment("shop", "web", "data", "data/in", "app.conf:ro"))
 	w.startLeader()
@@ -144,8 +146,11 @@ func (w *world) link(phase dockerproject.Phase) {
 
 func (w *world) startLeader() {
 	ctx, cancel := context.WithCancel(context.Background())
+	moves := pathmoves.New(pathmoves.Config{Consensus: w.Consensus, API: w.Server.PathMoves, Volumes: w.disk, Now: w.Backend.Cfg.Now, Logger: w.Backend.Log})
+	w.moves.Store(moves)
+
 	var duties sync.WaitGroup
-	duties.Go(func() { _ = w.Server.PathMoves.Run(ctx, 1) })
+	duties.Go(func() { _ = moves.Run(ctx) })
 	duties.Go(func() { w.reportReady(ctx) })
 	w.stopLeader = func() {
 		cancel()

@@ -2,6 +2,7 @@ package placement
 
 import (
 	"maps"
+	"path"
 	"slices"
 
 	corev1 "k8s.io/api/core/v1"
@@ -196,4 +197,19 @@ func (p *ProjectPlacement) Recoverable(claim, source string) (v inplace.Volume, 
 
 	wasConverted := inplace.Overlaps(p.Status.Volumes, v.Path) || slices.Contains(p.Status.Returned, v.Path)
 	return v, !wasConverted
+}
+
+// UsesAny reports whether a Pod uses the data of any of the volumes.
+func UsesAny(spec *corev1.PodSpec, volumes []inplace.Volume) bool {
+	return slices.ContainsFunc(spec.Volumes, func(source corev1.Volume) bool {
+		return slices.ContainsFunc(volumes, func(v inplace.Volume) bool { return Uses(&source, v) })
+	})
+}
+
+// Uses reports whether a Pod's volume has a part of the data of v, in either place.
+func Uses(source *corev1.Volume, v inplace.Volume) bool {
+	if claim := source.PersistentVolumeClaim; claim != nil {
+		return claim.ClaimName == v.Claim
+	}
+	return source.HostPath != nil && inplace.Within(path.Clean(source.HostPath.Path), v.Path)
 }

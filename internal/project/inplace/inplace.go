@@ -139,6 +139,19 @@ func (v Volume) SubPath(path string) string {
 	return strings.TrimPrefix(strings.TrimPrefix(path, v.Path), "/")
 }
 
+// Record changes the status to the result of a move.
+func (s *Status) Record(move *Move) {
+	for _, v := range move.Volumes {
+		s.Volumes = slices.DeleteFunc(s.Volumes, func(other Volume) bool { return other.Path == v.Path })
+		switch {
+		case !move.Back:
+			s.Volumes = append(s.Volumes, v)
+		case !slices.Contains(s.Returned, v.Path):
+			s.Returned = append(s.Returned, v.Path)
+		}
+	}
+}
+
 // VolumeIn returns the path whose current data is in a claim.
 func (s *Status) VolumeIn(claim string) (Volume, bool) {
 	i := slices.IndexFunc(s.Volumes, func(v Volume) bool { return v.Claim == claim })

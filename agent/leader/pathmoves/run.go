@@ -4,18 +4,12 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
-	"slices"
-	"sync"
 	"time"
 
-	"connectrpc.com/connect/v2"
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/api/resource"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
-	"github.com/skein-dev/skein/agent/api/backend"
-	"github.com/skein-dev/skein/agent/api/volumes"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/core"
 	"github.com/skein-dev/skein/agent/object/kind"
@@ -23,12 +17,9 @@ import (
 	"github.com/skein-dev/skein/agent/object/placement"
 	"github.com/skein-dev/skein/agent/object/release"
 	"github.com/skein-dev/skein/agent/object/storage"
-	"github.com/skein-dev/skein/agent/store"
 	"github.com/skein-dev/skein/consensus"
 	"github.com/skein-dev/skein/consensus/state"
-	"github.com/skein-dev/skein/internal/backup/backupsource"
 	"github.com/skein-dev/skein/internal/project/inplace"
-	"github.com/skein-dev/skein/internal/storage/damage"
 	"github.com/skein-dev/skein/internal/text/bytesize"
 	logv1 "github.com/skein-dev/skein/proto/log/v1"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
@@ -40,92 +31,39 @@ const (
 	stopTimeout = 10 * time.Minute
 	// minClaimSize is the size of a Compose project's claims. It does not limit their volumes.
 	minClaimSize = 10 << 30
-	maxNotes     = 40
+	// maxAttempts limits how often a transaction is planned again after a conflict.
+	maxAttempts = 10
+	maxNotes    = 40
 )
 
 // errSuperseded means that a move is no longer in the phase for which a change was planned.
 var errSuperseded = errors.New("the move has changed")
 
-// Run runs the moves until ctx is done. It is a consensus.Duty.
-func (s *Server) Run(ctx context.Context, _ uint64) error {
-	rows := s.Cfg.Consensus.Store()
-	watch := rows.Changed(state.Selector{Kind: object.KindProjectPlacement})
-	defer watch.Close()
+// A failure ends an attempt. Its text is meant for the user.
+type failure string
 
-	var workers sync.WaitGroup
-	defer workers.Wait()
-	running := map[string]bool{}
-	ended := make(chan string)
+func (f failure) Error() string { return string(f) }
 
-	for {
-		for _, row := range rows.List(object.KindProjectPlacement, "", "") {
-			namespace := row.Key.Namespace
-			if running[namespace] || s.moving(namespace) == nil {
-				continue
-			}
-
-			running[namespace] = true
-			workers.Go(func() {
-				s.drive(ctx, namespace)
-				select {
-				case ended <- namespace:
-				case <-ctx.Done():
-				}
-			})
-		}
-
-		select {
-		case <-ctx.Done():
-			return nil
-		case <-watch.C():
-		case namespace := <-ended:
-			delete(running, namespace)
-		}
+// errorText returns the message that the user sees for err.
+func (c *Controller) errorText(ctx context.Context, err error) string {
+	if f, ok := errors.AsType[failure](err); ok {
+		return f.Error()
 	}
-}
-
-// moving returns the placement of a namespace if it has an active move.
-func (s *Server) moving(namespace string) *placement.ProjectPlacement {
-	p, _ := object.PlacementOf(s.Cfg.Consensus.Store(), namespace) // admission reports errors
-	if p == nil || !p.Status.Move.Active() {
-		return nil
-	}
-	return p
-}
-
-// drive takes the steps of a namespace's move until it has ended.
-func (s *Server) drive(ctx context.Context, namespace string) {
-	defer s.activity.Delete(namespace)
-
-	for p := s.moving(namespace); p != nil && ctx.Err() == nil; p = s.moving(namespace) {
-		r := &run{Server: s, project: p, move: p.Status.Move, host: s.host(p.Spec.Node)}
-		err := r.step(ctx)
-		if err == nil || errors.Is(err, errSuperseded) || ctx.Err() != nil {
-			continue
-		}
-
-		r.report("waiting: "+s.ErrorText(ctx, err), "")
-		s.Log.Debug("cannot continue the move of a host path", "namespace", namespace, "phase", r.move.Phase, "err", err)
-		select {
-		case <-ctx.Done():
-		case <-time.After(retryInterval):
-		}
-	}
+	return c.cfg.API.ErrorText(ctx, err)
 }
 
 // A run is one attempt at the present phase of a move.
 type run struct {
-	*Server
+	*Controller
 	project *placement.ProjectPlacement
 	move    *inplace.Move
-	host    host
 	notes   []string // stored with the next phase
 	// nodeFailed means that the node itself has reported that it cannot copy a path.
 	nodeFailed bool
 }
 
 func (r *run) report(summary, transfer string) {
-	r.activity.Store(r.project.Namespace, activity{summary, transfer})
+	r.activity.Store(r.project.Namespace, Activity{summary, transfer})
 }
 
 func (r *run) reportCopy(summary string, read, total int64) {
@@ -134,8 +72,19 @@ func (r *run) reportCopy(summary string, read, total int64) {
 	}
 }
 
-func (r *run) stepOf(v inplace.Volume) *skeinv1.PathStep {
-	return &skeinv1.PathStep{Namespace: r.project.Namespace, Move: r.move.ID, Phase: string(r.move.Phase), Path: v.Path}
+func (r *run) stepOf(v inplace.Volume) Step {
+	step := &skeinv1.PathStep{Namespace: r.project.Namespace, Move: r.move.ID, Phase: string(r.move.Phase), Path: v.Path}
+	return Step{PathStep: step, Node: r.project.Spec.Node, Volume: v}
+}
+
+// node returns the node of the project, if that is in the cluster.
+func (r *run) node() (_ *corev1.Node, exists bool) {
+	row, exists := r.cfg.Consensus.Store().Get(state.Key{Kind: object.KindNode, Name: r.project.Spec.Node})
+	if !exists {
+		return nil, false
+	}
+	node, err := object.Decode[corev1.Node](row)
+	return node, err == nil
 }
 
 func (r *run) claimKey(name string) state.Key {
@@ -143,7 +92,7 @@ func (r *run) claimKey(name string) state.Key {
 }
 
 func (r *run) step(ctx context.Context) error {
-	if _, exists := r.Node(r.project.Spec.Node); !exists && len(r.move.Held()) > 0 {
+	if _, exists := r.node(); !exists && len(r.move.Held()) > 0 {
 		return r.abandon(ctx)
 	}
 
@@ -154,7 +103,7 @@ func (r *run) step(ctx context.Context) error {
 			return err
 		}
 		return r.advance(ctx, inplace.Canceling, func(p *placement.ProjectPlacement) ([]*logv1.Op, error) {
-			p.Status.Move.Error = kind.ClipTo(r.ErrorText(ctx, err), 1000)
+			p.Status.Move.Error = kind.ClipTo(r.errorText(ctx, err), 1000)
 			p.Status.Move.Notes = nil // they describe the result
 			return nil, nil
 		})
@@ -180,18 +129,14 @@ func (r *run) mayPass(ctx context.Context, err error) bool {
 		return false
 	}
 
-	node, exists := r.Node(r.project.Spec.Node)
+	node, exists := r.node()
 	isDown := exists && core.NodeStatus(node) != "Ready"
-	return isDown || isUnavailable(err)
+	return isDown || r.cfg.API.IsUnavailable(err)
 }
 
 func isTransient(ctx context.Context, err error) bool {
 	interrupted := ctx.Err() != nil || errors.Is(err, errSuperseded) || errors.As(err, new(*state.ConflictError))
 	return interrupted || errors.Is(err, consensus.ErrNotLeader) || errors.Is(err, consensus.ErrUncertain)
-}
-
-func isUnavailable(err error) bool {
-	return backend.HasCode(err, connect.CodeUnavailable) || connect.CodeOf(err) == connect.CodeCanceled
 }
 
 // advance stores the next phase. also may change the placement, and returns more operations. It may be nil.
@@ -227,8 +172,7 @@ func (r *run) tryAdvance(ctx context.Context, next inplace.Phase, also func(*pla
 	if err != nil {
 		return err
 	}
-	//nolint:forbidigo // the leader takes this step, as a controller would
-	_, err = r.Cfg.Consensus.Commit(ctx, &logv1.Txn{Ops: append(ops, put)})
+	_, err = r.cfg.Consensus.Commit(ctx, &logv1.Txn{Ops: append(ops, put)})
 	return err
 }
 
@@ -256,10 +200,10 @@ func (r *run) copyAll(ctx context.Context) error {
 // stopPods deletes the Pods that use the data, and waits for them. Their replacements cannot mount it: a node
 // receives them after the placement that holds it.
 func (r *run) stopPods(ctx context.Context) error {
-	watch := r.Cfg.Consensus.Store().Changed(state.Selector{Kind: object.KindPod, Namespace: r.project.Namespace})
+	watch := r.cfg.Consensus.Store().Changed(state.Selector{Kind: object.KindPod, Namespace: r.project.Namespace})
 	defer watch.Close()
 
-	pods, err := r.deletePods(ctx, func(pod *corev1.Pod) bool { return usesAny(&pod.Spec, r.move.Volumes) })
+	pods, err := r.deletePods(ctx, func(pod *corev1.Pod) bool { return placement.UsesAny(&pod.Spec, r.move.Volumes) })
 	if err != nil {
 		return err
 	}
@@ -278,7 +222,7 @@ func (r *run) stopPods(ctx context.Context) error {
 			case <-ctx.Done():
 				return ctx.Err()
 			case <-timeout:
-				return backend.Errorf(connect.CodeFailedPrecondition, backend.ExitFailed, "", "pod/%s has not stopped", pod.Name)
+				return failure("pod/" + pod.Name + " has not stopped")
 			}
 		}
 	}
@@ -286,7 +230,7 @@ func (r *run) stopPods(ctx context.Context) error {
 }
 
 func (r *run) mayRun(deleted *corev1.Pod) bool {
-	row, exists := r.Cfg.Consensus.Store().Get(object.KeyOf(deleted))
+	row, exists := r.cfg.Consensus.Store().Get(object.KeyOf(deleted))
 	if !exists || row.UID != string(deleted.UID) {
 		return false
 	}
@@ -296,23 +240,23 @@ func (r *run) mayRun(deleted *corev1.Pod) bool {
 
 // deletePods deletes the unfinished Pods of the namespace that match, and returns them.
 func (r *run) deletePods(ctx context.Context, match func(*corev1.Pod) bool) ([]*corev1.Pod, error) {
-	pods, err := r.Pods(r.project.Namespace, "", nil)
-	if err != nil {
-		return nil, err
+	var pods []*corev1.Pod
+	for _, row := range r.cfg.Consensus.Store().List(object.KindPod, r.project.Namespace, "") {
+		pod, err := object.Decode[corev1.Pod](row)
+		if err != nil {
+			return nil, err
+		}
+		if !core.PodFinished(pod) && match(pod) {
+			pods = append(pods, pod)
+		}
 	}
 
-	pods = slices.DeleteFunc(pods, func(pod *corev1.Pod) bool { return core.PodFinished(pod) || !match(pod) })
 	for _, pod := range pods {
-		if err := r.delete(ctx, object.KeyOf(pod)); err != nil {
+		if err := r.cfg.API.DeleteObject(ctx, object.KeyOf(pod)); err != nil {
 			return nil, err
 		}
 	}
 	return pods, nil
-}
-
-func (r *run) delete(ctx context.Context, key state.Key) error {
-	_, err := r.Store.Change(ctx, store.Cluster("skein volume mirror"), store.Options{}, store.Change{Key: key, Delete: &store.DeleteOptions{}})
-	return err
 }
 
 // copyIn creates the claim of a path. If an earlier attempt has done so, it copies the files again, which
@@ -325,16 +269,9 @@ func (r *run) copyIn(ctx context.Context, v inplace.Volume) error {
 	if err != nil {
 		return err
 	}
-	notices, err := r.Volumes.FillClaim(ctx, volumes.Filling{
-		Namespace: r.project.Namespace, Claim: v.Claim, Node: r.project.Spec.Node, Manifest: manifest, Bytes: v.Bytes,
-		Fill: func(ctx context.Context, start *skeinv1.FillVolumeStart) (*skeinv1.FilledVolume, error) {
-			request := &skeinv1.CopyPathRequest{Step: r.stepOf(v), Fill: start}
-			filled, err := r.host.copyPath(ctx, request, func(read, total int64) { r.reportCopy(summary, read, total) })
-			r.nodeFailed = err != nil && !isUnavailable(err)
-			return filled, err
-		},
-	})
-	r.notes = append(r.notes, notices...)
+	notes, nodeFailed, err := r.cfg.API.CopyIn(ctx, r.stepOf(v), manifest, func(read, total int64) { r.reportCopy(summary, read, total) })
+	r.notes = append(r.notes, notes...)
+	r.nodeFailed = nodeFailed
 	return err
 }
 
@@ -355,27 +292,12 @@ func newClaim(namespace string, v inplace.Volume) *corev1.PersistentVolumeClaim 
 func (r *run) copyBack(ctx context.Context, v inplace.Volume) error {
 	summary := "copying persistentvolumeclaim/" + v.Claim + " to " + v.Path
 	r.report(summary, "")
-
-	readCtx, meter := backupsource.WithMeter(ctx)
-	defer reportEvery(progressInterval, func() {
-		read, total := meter.Counts()
-		r.reportCopy(summary, read, total)
-	})()
-
-	return pipe(
-		func(w io.Writer) error {
-			saved, err := r.Volumes.WriteArchive(readCtx, &skeinv1.SaveVolumeRequest{Namespace: r.project.Namespace, Claim: v.Claim}, w)
-			if damaged := saved.GetDamaged(); len(damaged) > 0 {
-				return refuseDamage(r.project.Namespace, v, damage.ReportOf(damaged[0].GetReport()))
-			}
-			return err
-		},
-		func(archive io.Reader) error { return r.host.stage(ctx, r.stepOf(v), archive) })
+	return r.cfg.API.CopyBack(ctx, r.stepOf(v), func(read, total int64) { r.reportCopy(summary, read, total) })
 }
 
 func (r *run) settleAll(ctx context.Context) error {
 	for _, v := range r.move.Volumes {
-		notes, err := r.host.settle(ctx, r.stepOf(v))
+		notes, err := r.cfg.API.Settle(ctx, r.stepOf(v))
 		if err != nil {
 			return err
 		}
@@ -387,7 +309,7 @@ func (r *run) settleAll(ctx context.Context) error {
 // switchWorkloads records the new places in p, and returns the operations that make the workloads use them.
 // It bypasses admission, which would keep the templates of finished Jobs as they are.
 func (r *run) switchWorkloads(p *placement.ProjectPlacement) (ops []*logv1.Op, err error) {
-	recordVolumes(&p.Status, p.Status.Move)
+	p.Status.Record(p.Status.Move)
 	if !r.move.Back {
 		ops, err = r.annotateClaims(p.Status.Move)
 		if err != nil {
@@ -395,7 +317,7 @@ func (r *run) switchWorkloads(p *placement.ProjectPlacement) (ops []*logv1.Op, e
 		}
 	}
 
-	workloads, err := object.Workloads(r.Cfg.Consensus.Store(), p.Namespace)
+	workloads, err := object.Workloads(r.cfg.Consensus.Store(), p.Namespace)
 	if err != nil {
 		return nil, err
 	}
@@ -406,8 +328,8 @@ func (r *run) switchWorkloads(p *placement.ProjectPlacement) (ops []*logv1.Op, e
 		}
 
 		next.SetGeneration(old.GetGeneration() + 1)
-		if err := ownership.Follow(next, old, ownership.Writer{Time: r.Cfg.Now()}); err != nil {
-			return nil, fmt.Errorf("update %s: %w", nameOf(old), err)
+		if err := ownership.Follow(next, old, ownership.Writer{Time: r.cfg.Now()}); err != nil {
+			return nil, fmt.Errorf("update %s: %w", object.KindOf(old).Singular+"/"+old.GetName(), err)
 		}
 		op, err := object.Put(next, object.Version(old))
 		if err != nil {
@@ -421,9 +343,9 @@ func (r *run) switchWorkloads(p *placement.ProjectPlacement) (ops []*logv1.Op, e
 // annotateClaims returns the operations that give the new claims the annotations of a project's claims.
 func (r *run) annotateClaims(move *inplace.Move) (ops []*logv1.Op, _ error) {
 	for _, v := range move.Volumes {
-		row, exists := r.Cfg.Consensus.Store().Get(r.claimKey(v.Claim))
+		row, exists := r.cfg.Consensus.Store().Get(r.claimKey(v.Claim))
 		if !exists {
-			return nil, backend.Errorf(connect.CodeFailedPrecondition, backend.ExitFailed, "", "persistentvolumeclaim/%s was deleted", v.Claim)
+			return nil, failure("persistentvolumeclaim/" + v.Claim + " was deleted")
 		}
 		claim, err := object.Decode[corev1.PersistentVolumeClaim](row)
 		if err != nil {
@@ -449,7 +371,7 @@ func (r *run) annotateClaims(move *inplace.Move) (ops []*logv1.Op, _ error) {
 // retireClaims returns the operations that take a path's source from its earlier claims, such as one that a
 // move to Docker has left. A preview finds data by its source, and could get the outdated one.
 func (r *run) retireClaims(move *inplace.Move, v inplace.Volume, source string) (ops []*logv1.Op, _ error) {
-	for _, row := range r.Cfg.Consensus.Store().List(object.KindPersistentVolumeClaim, r.project.Namespace, "") {
+	for _, row := range r.cfg.Consensus.Store().List(object.KindPersistentVolumeClaim, r.project.Namespace, "") {
 		claim, err := object.Decode[corev1.PersistentVolumeClaim](row)
 		if err != nil {
 			return nil, err
@@ -475,8 +397,8 @@ func (r *run) cancel(ctx context.Context) error {
 	r.report("canceling", "")
 	err := r.settleAll(ctx)
 	switch {
-	case err != nil && r.move.Back && ctx.Err() == nil: // the volumes are intact, and RemoveLeftovers tries again
-		r.Log.Debug("cannot delete the incomplete copy of a host path", "namespace", r.project.Namespace, "err", err)
+	case err != nil && r.move.Back && ctx.Err() == nil: // the volumes are intact, and the node tries again
+		r.cfg.Logger.Debug("cannot delete the incomplete copy of a host path", "namespace", r.project.Namespace, "err", err)
 	case err != nil:
 		return err
 	case !r.move.Back:
@@ -503,7 +425,7 @@ func (r *run) abandon(ctx context.Context) error {
 
 func (r *run) deleteClaims(ctx context.Context) error {
 	for _, v := range r.move.Volumes {
-		if err := r.delete(ctx, r.claimKey(v.Claim)); err != nil {
+		if err := r.cfg.API.DeleteObject(ctx, r.claimKey(v.Claim)); err != nil {
 			return err
 		}
 	}
@@ -529,7 +451,7 @@ func (r *run) finish(ctx context.Context) error {
 			return err
 		}
 		if err != nil {
-			r.notes = append(r.notes, "persistentvolumeclaim/"+claim+": "+r.ErrorWithHint(ctx, err).Error())
+			r.notes = append(r.notes, "persistentvolumeclaim/"+claim+": "+r.cfg.API.ErrorWithHint(ctx, err).Error())
 		}
 		if started {
 			requested = append(requested, claim)
@@ -546,8 +468,8 @@ func (r *run) finish(ctx context.Context) error {
 // whether the client should wait for the result.
 func (r *run) prepareClaim(ctx context.Context, name string) (bool, error) {
 	key := r.claimKey(name)
-	pv := r.VolumeOf(key.Namespace, name)
-	row, exists := r.Cfg.Consensus.Store().Get(key)
+	pv := r.cfg.API.VolumeOf(key.Namespace, name)
+	row, exists := r.cfg.Consensus.Store().Get(key)
 	if pv == nil || !exists || !storage.IsManaged(pv) {
 		return false, nil
 	}
@@ -560,11 +482,16 @@ func (r *run) prepareClaim(ctx context.Context, name string) (bool, error) {
 	case r.move.Back && storage.VolumeNode(pv) == node:
 		return false, nil
 	case r.move.Back:
-		_, err := r.Cfg.Copies.MoveVolume(ctx, key, node)
+		_, err := r.cfg.Volumes.MoveVolume(ctx, key, node)
 		return err == nil, err
 	case claim.GetAnnotations()[storage.AnnotationMirrored] == "false":
 		r.notes = append(r.notes, "persistentvolumeclaim/"+name+" is marked as not mirrored, so its services cannot fail over")
 		return false, nil
 	}
-	return true, r.Cfg.Copies.ConvertVolume(ctx, key, storage.ToMirrored)
+	return true, r.cfg.Volumes.ConvertVolume(ctx, key, storage.ToMirrored)
+}
+
+func templateOf(obj object.Object) kind.PodTemplate {
+	template, _ := object.PodTemplateOf(obj)
+	return template
 }
