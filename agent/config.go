@@ -15,6 +15,7 @@ import (
 	"github.com/skein-dev/skein/agent/node/imagegc"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/networking"
+	mirrorprocess "github.com/skein-dev/skein/agent/volume/mirror/process"
 	"github.com/skein-dev/skein/internal/protocol/compat"
 	"github.com/skein-dev/skein/runtime/overlay"
 )
@@ -189,4 +190,15 @@ func (c *Config) check() error {
 		return errors.New("a logger is required")
 	}
 	return nil
+}
+
+// Check validates cfg without changing anything on the host.
+func Check(cfg Config) error {
+	if err := cfg.check(); err != nil {
+		return err
+	}
+	if err := cfg.enrollment().Check(); err != nil {
+		return err
+	}
+	return bootstrap.CheckProcesses(cfg.ShimDir, mirrorprocess.Find(mirrorConfig(cfg).RunDir))
 }

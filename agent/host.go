@@ -15,6 +15,10 @@ import (
 	"github.com/skein-dev/skein/agent/cluster/bootstrap"
 	"github.com/skein-dev/skein/agent/cluster/gossip"
 	"github.com/skein-dev/skein/agent/cluster/hostnet"
+	"github.com/skein-dev/skein/agent/network/dataplane"
+	"github.com/skein-dev/skein/agent/network/dataplane/selftest"
+	"github.com/skein-dev/skein/agent/network/routing"
+	"github.com/skein-dev/skein/agent/network/routing/ports"
 	"github.com/skein-dev/skein/agent/node"
 	"github.com/skein-dev/skein/agent/node/containerspec"
 	"github.com/skein-dev/skein/agent/node/dockerguard"
@@ -22,15 +26,23 @@ import (
 	"github.com/skein-dev/skein/agent/node/inspect"
 	"github.com/skein-dev/skein/agent/node/sysinfo"
 	"github.com/skein-dev/skein/agent/node/usage"
-	"github.com/skein-dev/skein/agent/object"
+	"github.com/skein-dev/skein/agent/object/podspec"
 	"github.com/skein-dev/skein/agent/volume/backup"
 	"github.com/skein-dev/skein/agent/volume/freeze"
 	"github.com/skein-dev/skein/agent/volume/mirror"
 	"github.com/skein-dev/skein/consensus"
 	"github.com/skein-dev/skein/internal/project/imagename"
 	"github.com/skein-dev/skein/runtime/disk"
+	"github.com/skein-dev/skein/runtime/dns"
+	"github.com/skein-dev/skein/runtime/floating"
 	"github.com/skein-dev/skein/runtime/image"
 	"github.com/skein-dev/skein/runtime/image/registry"
+	"github.com/skein-dev/skein/runtime/loadbalancer"
+	"github.com/skein-dev/skein/runtime/netprobe"
+	"github.com/skein-dev/skein/runtime/network"
+	"github.com/skein-dev/skein/runtime/overlay"
+	"github.com/skein-dev/skein/runtime/preflight"
+	"github.com/skein-dev/skein/runtime/relay"
 	"github.com/skein-dev/skein/runtime/router/process"
 	"github.com/skein-dev/skein/runtime/runc"
 	"github.com/skein-dev/skein/runtime/volume"
@@ -93,35 +105,6 @@ type Host struct {
 	Firewall bool
 }
 
-// A Network connects an agent to other hosts.
-type Network = hostnet.Network
-
-// A Driver runs containers, and monitors them until its context is done.
-type Driver interface {
-	bootstrap.Driver
-	inspect.Sandboxes
-}
-
-// VolumesDir is the subdirectory of the data directory that holds persistent volumes.
-const VolumesDir = "persistent"
-
-// A VolumeStore manages a node's volumes. The real implementation is volume.Store.
-type VolumeStore interface {
-	node.Volumes
-	usage.VolumeStore
-	Pods() ([]string, error)
-	// Close discards all in-memory volumes. It must be called only after the node's Pods are
-	// deleted.
-	Close() error
-}
-
-// A MirrorModel holds the copies of mirrored volumes on a simulated host. Like mirror.Supervisor, it
-// follows the node's assignment and reports to the leader.
-type MirrorModel interface {
-	node.Mirrors
-	Run(context.Context) error
-}
-
 // setDefaults fills nil fields with the real implementations.
 func (h *Host) setDefaults(log *slog.Logger) {
 	if h.Now == nil {
@@ -177,6 +160,35 @@ func (h *Host) setDefaults(log *slog.Logger) {
 			return gossip.NewSampler(os.DirFS("/proc"), sysinfo.DiskUse(cfg.DataDir)).Sample
 		}
 	}
+}
+
+// A Network connects an agent to other hosts.
+type Network = hostnet.Network
+
+// A Driver runs containers, and monitors them until its context is done.
+type Driver interface {
+	bootstrap.Driver
+	inspect.Sandboxes
+}
+
+// VolumesDir is the subdirectory of the data directory that holds persistent volumes.
+const VolumesDir = "persistent"
+
+// A VolumeStore manages a node's volumes. The real implementation is volume.Store.
+type VolumeStore interface {
+	node.Volumes
+	usage.VolumeStore
+	Pods() ([]string, error)
+	// Close discards all in-memory volumes. It must be called only after the node's Pods are
+	// deleted.
+	Close() error
+}
+
+// A MirrorModel holds the copies of mirrored volumes on a simulated host. Like mirror.Supervisor, it
+// follows the node's assignment and reports to the leader.
+type MirrorModel interface {
+	node.Mirrors
+	Run(context.Context) error
 }
 
 // openRunc opens the container runtime, using the embedded runc binary.
@@ -245,22 +257,123 @@ func readHostInfo(cfg Config) (containerspec.Machine, error) {
 	return m, err
 }
 
-// pressures returns the host's resource shortages and disk problems, keyed by Node condition type.
-func (a *Agent) pressures() map[string]string {
-	load := a.load.Load()
-	return sysinfo.Pressures(uint16(load.Disk), uint16(load.Memory), a.disk.Problems())
+// CheckHost returns a UsageError if the host lacks a prerequisite for running Pods.
+func CheckHost(cfg Config) error { return bootstrap.CheckHost(cfg.preflight()) }
+
+// CheckListen returns an error if the agent cannot listen on its address. It must not be called
+// while an agent runs. See [bootstrap.CheckListen].
+func CheckListen(cfg Config) error { return bootstrap.CheckListen(cfg.DataDir, cfg.Listen) }
+
+func (c *Config) preflight() preflight.Config {
+	return preflight.Config{DataDir: c.DataDir, VXLAN: c.PodNetwork != "direct" && !c.EncryptPods}
 }
 
-// Intervals at which an otherwise idle disk is probed with a write. The interval is shorter while
-// the node has Pods, because Pods may write at any time.
-const (
-	touchIntervalWithPods = 5 * time.Second
-	touchIntervalIdle     = time.Minute
-)
+// disks monitors the node's disks.
+type disks struct {
+	data    *disk.Disk // holds the data directory
+	volumes *disk.Disk // holds the volumes, if that is another disk
+}
 
-func (a *Agent) touchInterval() time.Duration {
-	if len(a.replica.Store().List(object.KindPod, "", object.NodeIndex(a.cfg.Name))) > 0 {
-		return touchIntervalWithPods
+// openDisks creates the data directory.
+func openDisks(cfg *Config) (disks, error) {
+	if err := os.MkdirAll(cfg.DataDir, 0o700); err != nil {
+		return disks{}, fmt.Errorf("create data directory: %w", err)
 	}
-	return touchIntervalIdle
+	if err := consensus.SyncDirs(filepath.Dir(filepath.Clean(cfg.DataDir))); err != nil { // make the directory entry durable
+		return disks{}, err
+	}
+	medium, err := cfg.Host.Disk(*cfg)
+	if err != nil {
+		return disks{}, err
+	}
+
+	volumes := filepath.Join(cfg.DataDir, VolumesDir)
+	d := disks{data: disk.New(cfg.DataDir, medium, cfg.Logger), volumes: disk.New(volumes, disk.Mounted(volumes), cfg.Logger)}
+	d.data.Include(d.volumes)
+	return d, nil
+}
+
+// DataPlane holds the host's implementations of the cluster network.
+type DataPlane struct {
+	Table   dataplane.Table
+	Overlay dataplane.Overlay
+	Names   dataplane.Names
+	// Listener identifies the process that is listening on a port needed by a Pod; see
+	// dataplane.Config. If Listener is nil, the process is not looked up.
+	Listener func(protocol uint8, at netip.AddrPort, without ...netip.Addr) (string, error)
+	// Listeners lists the ports that host processes listen on. It may be nil.
+	Listeners func(skip network.SocketFilter) ([]network.Listening, error)
+	// PortUsers lists the programs that listen on the given TCP ports. It may be nil.
+	PortUsers func(ports ...uint16) ([]network.Listening, error)
+	// Floating manages addresses that move between nodes; see dataplane.Config. If it is nil, this
+	// node takes no such addresses.
+	Floating dataplane.Floating
+	// Relay serves the ports on loopback and IPv6 addresses. It may be nil.
+	Relay dataplane.Relay
+	// Connect checks that a Pod accepts TCP connections. It may be nil.
+	Connect func(ctx context.Context, at netip.AddrPort) error
+	// Links watches Pod interfaces and reports broken ones. It may be nil.
+	Links func(ctx context.Context, broken func(link string, addr netip.Addr)) error
+	// Prober sends the packets of the network self-test. If it is nil, the self-test is disabled.
+	Prober Prober
+	// IPv6 and Firewall describe the host for the router; see ports.Config. They may be nil.
+	IPv6     func() bool
+	Firewall ports.Firewall
+}
+
+// A RouterProcess runs the HTTP router. The real implementation is process.Supervisor.
+type RouterProcess interface {
+	routing.Process
+	Run(ctx context.Context) error
+	// Stop terminates the router of a removed node.
+	Stop(ctx context.Context) error
+}
+
+// A Prober sends the packets of the network self-test. The real implementation is netprobe.Prober.
+type Prober interface {
+	selftest.Prober
+	Remove() error
+}
+
+// openDataPlane opens the real host's data plane.
+func openDataPlane(cfg Config, upstreams func() []string, log *slog.Logger) (DataPlane, error) {
+	table, err := loadbalancer.Open()
+	if err != nil {
+		return DataPlane{}, err
+	}
+	fabric, err := overlay.Open(log)
+	if err != nil {
+		return DataPlane{}, errors.Join(err, table.Close())
+	}
+	names := dns.New(dns.Config{
+		Domain: podspec.ClusterDomain, Addr: netip.AddrPortFrom(dataplane.Resolver, dataplane.ResolverPort), Pods: cfg.PodCIDR, Services: cfg.ServiceCIDR,
+		Host: cfg.Advertise.Addr(), Upstreams: upstreams, Logger: log,
+	})
+	floatingAddrs, err := floating.Open(cfg.Advertise.Addr())
+	if err != nil {
+		return DataPlane{}, errors.Join(err, table.Close(), fabric.Close())
+	}
+	probes := filepath.Join(cfg.RunDir, "probes")
+	return DataPlane{
+		Table: table, Floating: floatingAddrs, Overlay: fabric, Names: names, Listener: network.Listener, Listeners: new(network.Listeners).List, Links: network.WatchLinks, Relay: newRelay(cfg, log),
+		PortUsers: new(network.Listeners).OnPorts, Prober: netprobe.New(probes), Connect: connectTo,
+		IPv6: ports.HostHasIPv6, Firewall: ports.HostFirewall{ProbeDir: probes},
+	}, nil
+}
+
+func newRelay(cfg Config, log *slog.Logger) *relay.Supervisor {
+	opt := relay.Options{Dir: filepath.Join(cfg.DataDir, "relay"), Program: "/proc/self/exe", Logger: log.With("component", "relay")}
+	if cfg.CgroupParent != "" {
+		opt.Cgroup = filepath.Join(cfg.CgroupParent, "relay")
+	}
+	return relay.NewSupervisor(opt)
+}
+
+// connectTo opens a TCP connection and closes it.
+func connectTo(ctx context.Context, at netip.AddrPort) error {
+	conn, err := new(net.Dialer).DialContext(ctx, "tcp4", at.String())
+	if err != nil {
+		return err
+	}
+	return conn.Close()
 }

@@ -3,51 +3,263 @@ package agent
 import (
 	"bytes"
 	"context"
-	"errors"
 	"fmt"
 	"io"
-	"math"
-	"net"
+	"path/filepath"
+	"runtime"
 	"time"
 
-	"github.com/skein-dev/skein/agent/api/backend"
-	imageapi "github.com/skein-dev/skein/agent/api/images"
+	corev1 "k8s.io/api/core/v1"
+
+	"github.com/skein-dev/skein/agent/api"
 	"github.com/skein-dev/skein/agent/cluster"
 	"github.com/skein-dev/skein/agent/cluster/gossip"
+	"github.com/skein-dev/skein/agent/network/dataplane"
 	"github.com/skein-dev/skein/agent/node"
-	"github.com/skein-dev/skein/agent/node/imagegc"
+	"github.com/skein-dev/skein/agent/node/containerspec"
+	"github.com/skein-dev/skein/agent/node/dockerguard"
+	"github.com/skein-dev/skein/agent/node/dockersocket"
 	"github.com/skein-dev/skein/agent/node/images"
-	"github.com/skein-dev/skein/agent/node/images/pull"
-	"github.com/skein-dev/skein/agent/object"
+	"github.com/skein-dev/skein/agent/node/maintenance"
+	"github.com/skein-dev/skein/agent/observe/history"
+	"github.com/skein-dev/skein/internal/docker/dockerproject"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
-	"github.com/skein-dev/skein/runtime/container"
+	"github.com/skein-dev/skein/runtime/disk"
 	"github.com/skein-dev/skein/runtime/image"
+	"github.com/skein-dev/skein/runtime/logfiles"
 	"github.com/skein-dev/skein/runtime/runc"
 )
 
-// prepareRuntime opens the container driver, the image store and the volume store.
-func (a *Agent) prepareRuntime() error {
-	var err error
-	if a.driver, err = a.cfg.Host.Driver(a.cfg); err != nil {
-		return fmt.Errorf("open container runtime: %w", err)
+// A nodeGroup holds the components that run the node's Pods and maintain its host.
+type nodeGroup struct {
+	*node.Node
+	cfg     *Config
+	disks   disks
+	cluster *clusterGroup
+	runtime *runtimeGroup
+	network *networkGroup
+	volume  *volumeGroup
+	api     later[api.Server]
+
+	maintenance *maintenance.Host
+	discovery   *dockersocket.Server
+	dockerGuard *dockerguard.Guard
+}
+
+func newNode(cfg *Config, disks disks, cluster *clusterGroup, runtime *runtimeGroup, network *networkGroup, volume *volumeGroup,
+	archive *history.History, api later[api.Server],
+) (*nodeGroup, error) {
+	hostInfo, err := cfg.Host.Machine(*cfg)
+	if err != nil {
+		return nil, err
 	}
-	if a.store, err = a.cfg.Host.Images(a.cfg); err != nil {
-		return fmt.Errorf("open image store: %w", err)
-	}
-	if a.volumes, err = a.cfg.Host.Volumes(a.cfg); err != nil {
-		return fmt.Errorf("open volume store: %w", err)
-	}
-	a.images = images.New(images.Config{
-		Name: a.cfg.Name, Store: a.store, Open: a.cfg.Host.Registry(a.cfg), Peers: imagePeers{a.cluster, a.cfg.Name, a.gossip}, Replica: a.replica,
-		Log: a.raft.Store(), Now: a.cfg.Host.Now, Logger: a.log,
+	hostInfo.Addresses = network.nodeAddresses
+	hostInfo.Conditions = network.dataplane.NodeConditions
+	hostInfo.AddVolumeSupport = volume.newSupportReporter().AddTo
+
+	g := &nodeGroup{cfg: cfg, disks: disks, cluster: cluster, runtime: runtime, network: network, volume: volume, api: api}
+	g.maintenance = g.newMaintenanceHost(hostInfo.Info.BootID)
+	g.discovery = g.newDiscovery()
+	g.dockerGuard = g.newDockerGuard()
+	g.Node = g.newPodRunner(hostInfo, archive)
+	g.announceImageRebuild()
+	return g, nil
+}
+
+// run runs all components but the maintenance host, which starts with the API.
+func (g *nodeGroup) run(ctx context.Context) error {
+	return together(g.Run, g.dockerGuard.Run, g.discovery.Run, g.followPodConfig)(ctx)
+}
+
+func (g *nodeGroup) newPodRunner(hostInfo containerspec.Machine, archive *history.History) *node.Node {
+	return node.New(node.Config{
+		Name:            g.cfg.Name,
+		Address:         g.cfg.Advertise.Addr(),
+		Replica:         g.cluster.replica,
+		Driver:          g.runtime.driver,
+		Images:          nodeImages{g.runtime.images, g.cluster.load},
+		Holdings:        nodeImages{g.runtime.images, g.cluster.load},
+		ImageGC:         g.cfg.ImageGC,
+		Reporter:        reporter{g},
+		Lessor:          g.cluster.Cluster,
+		Volumes:         g.runtime.volumes,
+		Mirrors:         g.volume.mounter,
+		VolumeSizes:     g.runtime.volumes,
+		Machine:         hostInfo,
+		Logger:          g.cfg.Logger,
+		Pressure:        g.cluster.pressures,
+		PressureChanged: g.disks.data.Changed,
+		DiskHangs:       g.disks.data.Hung,
+		Docker:          g.dockerGuard,
+		RecordImage:     g.volume.recordImage,
+		Now:             g.cfg.Host.Now,
+		MakeRoom:        func(urgency disk.Urgency) error { return disk.MakeRoom(g.cfg.DataDir, urgency) },
+		Discovery:       g.discovery,
+		FirewallStatus:  g.network.firewallStatus(),
+		Records:         filepath.Join(g.cfg.DataDir, "records"),
+		HostData:        filepath.Join(g.cfg.DataDir, "host-paths.json"),
+		LogFiles:        logfiles.New(logfiles.Config{Root: logfiles.Root, Records: logfiles.Records(g.cfg.DataDir), Logs: g.runtime.driver.Logs, Logger: g.cfg.Logger}),
+		Resolv:          g.cfg.Host.Resolv,
+		Network:         podNetwork{g.network.dataplane, g.cluster.Cluster},
+		NetworkStatus:   g.network.selfTest.nodeStatus(),
+		RouterStatus:    g.network.routing,
+		LogArchive:      archive,
+		Listeners:       g.runtime.podListeners(),
 	})
+}
+
+var _ dockersocket.Driver = (*runc.Driver)(nil)
+
+func (g *nodeGroup) newDiscovery() *dockersocket.Server {
+	driver, _ := g.runtime.driver.(dockersocket.Driver) // a simulated host has no sockets
+	return dockersocket.New(dockersocket.Config{Node: g.cfg.Name, Address: g.cfg.Advertise.Addr(), Driver: driver, Replica: g.cluster.replica, Logger: g.cfg.Logger})
+}
+
+// newDockerGuard returns the guard of the projects that have moved from Docker. It calls the node only
+// once it runs.
+func (g *nodeGroup) newDockerGuard() *dockerguard.Guard {
+	return dockerguard.New(dockerguard.Config{
+		Node: g.cfg.Name, Replica: g.cluster.replica, Host: g.cfg.Host.Docker, Now: g.cfg.Host.Now, Logger: g.cfg.Logger,
+		Report: func(ctx context.Context, namespace string, report *dockerproject.Status) error {
+			return g.api().DockerProjects.Report(ctx, namespace, report)
+		},
+		Runs: func(ctx context.Context, namespace string) bool { return g.RunsNamespace(ctx, namespace) },
+		Wake: func(namespace string) { g.WakeNamespace(namespace) },
+	})
+}
+
+type dockerNode struct {
+	*dockerguard.Guard
+	group *nodeGroup
+}
+
+// Await also waits for the data plane, which frees the ports of a project that leaves skein.
+func (n dockerNode) Await(ctx context.Context, version uint64, namespaces []string) error {
+	if err := n.Guard.Await(ctx, version, namespaces); err != nil {
+		return err
+	}
+	if err := n.group.network.dataplane.AwaitIndex(ctx, version); err != nil {
+		return fmt.Errorf("update the network: %w", err)
+	}
+	if err := n.group.network.dataplane.SyncRelay(); err != nil {
+		return fmt.Errorf("update the ports on 127.0.0.1 and IPv6 addresses: %w", err)
+	}
 	return nil
 }
 
+// An Installer replaces the node's build.
+type Installer = maintenance.Installer
+
+// newMaintenanceHost creates this node's part of rolling upgrades and reboots.
+func (g *nodeGroup) newMaintenanceHost(bootID string) *maintenance.Host {
+	return maintenance.New(maintenance.Config{
+		Name: g.cfg.Name, Dir: filepath.Join(g.cfg.DataDir, "maintenance"), Version: g.cfg.Version, Format: g.cfg.Format, Arch: runtime.GOARCH, BootID: bootID,
+		Reboot: g.cfg.Host.Reboot, RebootRequired: g.cfg.Host.RebootRequired, Installer: g.cfg.Host.Installer, ForbidUpgrades: g.cfg.ForbidUpgrades, Logger: g.cfg.Logger,
+		MirrorProcess: mirrorProcess{g},
+		Fetch: func(ctx context.Context, node, checksum string) (io.ReadCloser, error) {
+			return g.api().Maintenance.FetchPackage(ctx, node, checksum)
+		},
+	})
+}
+
+// mirrorProcess joins the supervisor of mirrored volumes and the node.
+type mirrorProcess struct{ group *nodeGroup }
+
+func (p mirrorProcess) Old() (version string, known bool) {
+	if p.group.volume.mirrors == nil {
+		return "", true
+	}
+	return p.group.volume.mirrors.OldProcess()
+}
+
+func (p mirrorProcess) Replace(ctx context.Context) error {
+	return p.group.WithoutMirrorUsers(ctx, p.group.volume.mirrors.ReplaceProcess)
+}
+
+// announceImageRebuild records an Event if the containers have lost their root filesystems.
+func (g *nodeGroup) announceImageRebuild() {
+	store, ok := g.runtime.imageStore.(*image.Store)
+	if !ok || store.Rebuilt() == "" {
+		return
+	}
+
+	g.Event(corev1.EventTypeWarning, "ImageStoreRebuilt", "the image store was damaged and has been rebuilt; check this node's disk; "+
+		"files that containers wrote outside their volumes are kept in "+store.Rebuilt()+" for at least seven days")
+}
+
 // followPodConfig delivers referenced ConfigMaps and Secrets to this node's Pods.
-func (a *Agent) followPodConfig(ctx context.Context) error {
-	follow := func(ctx context.Context) error { return a.cluster.FollowPodConfig(ctx, a.node.UpdatePodConfig) }
-	return together(follow, a.fillPodConfig)(ctx)
+func (g *nodeGroup) followPodConfig(ctx context.Context) error {
+	follow := func(ctx context.Context) error { return g.cluster.FollowPodConfig(ctx, g.UpdatePodConfig) }
+	return together(follow, g.fillPodConfig)(ctx)
+}
+
+// salvageDelay is how long a node with a damaged log waits for a voter before it uses the state
+// that it has salvaged.
+const salvageDelay = 3 * time.Second
+
+// fillPodConfig provides the ConfigMaps and Secrets that a reboot has lost, unless a voter does.
+func (g *nodeGroup) fillPodConfig(ctx context.Context) error {
+	fallback := g.cluster.raftLog.fallback
+	if fallback.Salvaged == nil {
+		return nil
+	}
+	if !fallback.Alone {
+		select {
+		case <-ctx.Done():
+			return nil
+		case <-time.After(salvageDelay):
+		}
+	}
+
+	all, err := g.api().SalvagedSources(ctx, fallback.Salvaged)
+	if err != nil {
+		g.cfg.Logger.Warn("cannot read ConfigMaps and Secrets from the damaged Raft log", "err", err)
+		return nil
+	}
+	g.PodConfig().Fill(fallback.Usable(all, g.cluster.replica.Store()))
+	return nil
+}
+
+// provideDemoImages imports the demo images, if they are enabled.
+func (g *nodeGroup) provideDemoImages(ctx context.Context) error {
+	if !g.cfg.DemoImages {
+		return nil
+	}
+	if err := g.importDemoImages(ctx); err != nil && ctx.Err() == nil {
+		g.cfg.Logger.Warn("cannot import demo images", "err", err)
+	}
+	return nil
+}
+
+// importDemoImages imports the embedded images. On the leader, it also registers their names.
+func (g *nodeGroup) importDemoImages(ctx context.Context) error {
+	archive, err := g.cfg.Demo()
+	if err != nil {
+		return err
+	}
+	list, err := g.runtime.images.Import(ctx, bytes.NewReader(archive))
+	if err != nil {
+		return err
+	}
+	for {
+		changed := g.cluster.raft.LeaderChanged()
+		if g.cluster.raft.IsLeader() {
+			for _, img := range list {
+				if err := g.api().Name(ctx, img); err != nil {
+					return err
+				}
+			}
+			return nil
+		}
+		if g.cluster.Leader() != "" {
+			return nil // the leader runs the same binary and registers the names
+		}
+		select {
+		case <-ctx.Done():
+			return nil
+		case <-changed:
+		}
+	}
 }
 
 // nodeImages adapts images.Images to the interface that the node package expects.
@@ -59,232 +271,19 @@ type nodeImages struct {
 // DiskUsed returns the used fraction of the disk that holds the data directory.
 func (i nodeImages) DiskUsed() (float64, error) { return fraction(i.load.Load().Disk), nil }
 
-// imagePeers lets the images package reach other nodes.
-type imagePeers struct {
+// podNetwork implements the network interface of package node.
+type podNetwork struct {
+	*dataplane.DataPlane
 	*cluster.Cluster
-	name   string // this node's name
-	gossip *gossip.Gossip
 }
 
-// IsAlive reports whether a node is alive. This node always is.
-func (p imagePeers) IsAlive(node string) bool {
-	alive, _ := p.gossip.Alive(node)
-	return alive || node == p.name
-}
+// reporter sends this node's status to the leader.
+type reporter struct{ group *nodeGroup }
 
-// Alive returns the other cluster members that are alive.
-func (p imagePeers) Alive() []string {
-	var out []string
-	for _, m := range p.gossip.Members() {
-		if m.Name != p.name && m.State == gossip.StateAlive && p.Knows(m.Name) {
-			out = append(out, m.Name)
-		}
-	}
-	return out
-}
-
-// BlobFilter returns the filter that a node gossips to advertise which parts of images it stores.
-func (p imagePeers) BlobFilter(node string) []byte { return p.gossip.Hint(gossip.Pieces, node) }
-
-// AdvertiseBlobs gossips a filter of the digests of the image data stored on this node.
-func (p imagePeers) AdvertiseBlobs(digests []string) error {
-	return p.gossip.SetHint(gossip.Pieces, pull.Filter(digests, gossip.MaxHint))
-}
-
-// NameImage asks the leader to record which image a reference resolves to.
-func (p imagePeers) NameImage(ctx context.Context, leader string, spec object.ImageSpec, moved bool) (object.ImageSpec, error) {
-	res, err := p.Client(leader).NameImage(ctx, &skeinv1.NameImageRequest{Moved: moved, Image: imageapi.ImageMessage(spec)})
-	if err != nil {
-		return object.ImageSpec{}, err
-	}
-	return imageapi.ImageOf(res.GetImage()), nil
-}
-
-// imageService adapts the node's images for the client API.
-type imageService struct {
-	*images.Images
-	agent *Agent
-}
-
-// Familiar returns the short form of an image reference.
-func (imageService) Familiar(ref string) (string, error) { return image.Familiar(ref) }
-
-// PullLocal pulls an image to this node.
-func (h imageService) PullLocal(ctx context.Context, ref string, send func(*skeinv1.ImagePull) error) error {
-	return h.agent.node.Pull(ctx, ref, func(p node.ImagePull) error { return send(pullToProto(h.agent.cfg.Name, p)) })
-}
-
-// Remove deletes images from this node.
-func (h imageService) Remove(ctx context.Context, req *skeinv1.GiveUpImagesRequest) ([]*skeinv1.ImageEntry, error) {
-	keep := map[string]bool{}
-	for _, ref := range req.GetKeep() {
-		keep[ref] = true
-	}
-	list, err := h.agent.node.RemoveImages(ctx, imagegc.Request{
-		References: req.GetReferences(), Keep: keep, All: req.GetAll(), DryRun: req.GetDryRun(),
-		OlderThan: time.Duration(req.GetOlderThanMs()) * time.Millisecond,
-	})
-	var out []*skeinv1.ImageEntry
-	for _, img := range list {
-		out = append(out, images.Entry(img))
-	}
-	return out, err
-}
-
-// BeginPush starts receiving an image archive.
-func (h imageService) BeginPush(ctx context.Context, entries []*skeinv1.PushEntry) (backend.Push, error) {
-	p, err := h.Images.BeginPush(ctx, entries)
-	if err != nil {
-		return nil, err
-	}
-	return p, nil
-}
-
-// pulls returns the progress of this node's image pulls.
-func (a *Agent) pulls() (out []*skeinv1.ImagePull, changed <-chan struct{}) {
-	list, changed := a.node.Pulls()
-	for _, p := range list {
-		out = append(out, pullToProto(a.cfg.Name, p))
-	}
-	return out, changed
-}
-
-func pullToProto(name string, p node.ImagePull) *skeinv1.ImagePull {
-	out := &skeinv1.ImagePull{
-		Node: name, Image: p.Image, LayersDone: int32(min(p.Done, math.MaxInt32)), Layers: int32(min(p.Total, math.MaxInt32)),
-		BytesDone: p.Bytes, Bytes: p.Size, Fetched: p.Fetched, ElapsedMs: p.Took.Milliseconds(),
-		From: p.From, Done: p.Finished, Error: p.Error,
-	}
-	for _, uid := range p.Pods {
-		out.Pods = append(out.Pods, string(uid))
-	}
-	return out
-}
-
-// importDemoImages imports the embedded images. On the leader, it also registers their names.
-func (a *Agent) importDemoImages(ctx context.Context) error {
-	archive, err := a.cfg.Demo()
-	if err != nil {
-		return err
-	}
-	list, err := a.images.Import(ctx, bytes.NewReader(archive))
-	if err != nil {
-		return err
-	}
-	for {
-		changed := a.raft.LeaderChanged()
-		if a.raft.IsLeader() {
-			for _, img := range list {
-				if err := a.api.Name(ctx, img); err != nil {
-					return err
-				}
-			}
-			return nil
-		}
-		if a.cluster.Leader() != "" {
-			return nil // the leader runs the same binary and registers the names
-		}
-		select {
-		case <-ctx.Done():
-			return nil
-		case <-changed:
-		}
-	}
-}
-
-// pods gives the API access to this node's Pods.
-type pods struct{ agent *Agent }
-
-func (p pods) PodLogs(ctx context.Context, req *skeinv1.PodLogsRequest, send func(*skeinv1.LogsResponse) error) error {
-	return convertNotFound(p.agent.node.PodLogs(ctx, req, send))
-}
-
-func (p pods) PodExec(ctx context.Context, req backend.ExecRequest) (int, error) {
-	ctx, cancel := context.WithCancel(ctx)
-	defer cancel()
-	spec := container.ExecSpec{
-		Args: req.Command, User: req.User, Dir: req.Dir, Env: req.Env, TTY: req.TTY, Stdin: req.Stdin, Stdout: req.Stdout, Stderr: req.Stderr,
-		Size: convertSize(req.Size), Resize: convertSizes(ctx, req.Resize),
-	}
-	code, err := p.agent.node.PodExec(ctx, req.UID, req.Container, spec)
-	return code, convertNotFound(err)
-}
-
-func (p pods) PodAttach(ctx context.Context, req backend.AttachRequest) (int, error) {
-	ctx, cancel := context.WithCancel(ctx)
-	defer cancel()
-	code, err := p.agent.node.PodAttach(ctx, req.UID, req.Container, container.AttachSpec{
-		Stdin: req.Stdin, Stdout: req.Stdout, Stderr: req.Stderr,
-		Size: convertSize(req.Size), Resize: convertSizes(ctx, req.Resize), Replay: req.Replay,
-	})
-	return code, convertNotFound(err)
-}
-
-func (p pods) PodCopyOut(ctx context.Context, req *skeinv1.CopyOutRequest, w io.Writer) ([]string, error) {
-	notices, err := p.agent.node.PodCopyOut(ctx, req.GetPod().GetName(), req.GetContainer(), req.GetPath(), w)
-	return notices, convertCopyError(err)
-}
-
-func (p pods) PodCopyIn(ctx context.Context, req *skeinv1.CopyInStart, r io.Reader) ([]string, error) {
-	spec := container.CopySpec{Path: req.GetPath(), Archive: req.GetArchive()}
-	notices, err := p.agent.node.PodCopyIn(ctx, req.GetPod().GetName(), req.GetContainer(), spec, r)
-	return notices, convertCopyError(err)
-}
-
-func (p pods) PodDial(ctx context.Context, uid string, port uint16) (net.Conn, error) {
-	conn, err := p.agent.node.PodDial(ctx, uid, port)
-	return conn, convertNotFound(err)
-}
-
-func (p pods) PodRecord(uid string) ([]byte, error) {
-	record, err := p.agent.node.PodRecord(uid)
-	return record, convertNotFound(err)
-}
-
-func (p pods) Usage(ctx context.Context) ([]*skeinv1.ContainerUsage, error) {
-	return p.agent.node.Usage(ctx)
-}
-
-func (p pods) Samples(ctx context.Context, uids ...string) ([]*skeinv1.ContainerSample, error) {
-	return p.agent.node.Samples(ctx, uids...)
-}
-
-// convertCopyError converts a file copy error to the API's error type.
-func convertCopyError(err error) error {
-	var copyErr *runc.CopyError
-	if errors.As(err, &copyErr) {
-		return backend.CopyError{Err: err}
-	}
-	return convertNotFound(err)
-}
-
-// convertSizes converts and forwards terminal sizes until ctx is done.
-func convertSizes(ctx context.Context, from <-chan *skeinv1.TerminalSize) <-chan container.Size {
-	if from == nil {
-		return nil
-	}
-	sizes := make(chan container.Size)
-	go func() {
-		defer close(sizes)
-		for s := range from {
-			select {
-			case sizes <- convertSize(s):
-			case <-ctx.Done():
-				return
-			}
-		}
-	}()
-	return sizes
-}
-
-func convertSize(s *skeinv1.TerminalSize) container.Size {
-	return container.Size{Columns: uint16(min(s.GetColumns(), 1<<16-1)), Rows: uint16(min(s.GetRows(), 1<<16-1))}
-}
-
-// convertNotFound converts container.ErrNotFound to the API's error type.
-func convertNotFound(err error) error {
-	if errors.Is(err, container.ErrNotFound) {
-		return backend.NotFound{Err: err}
-	}
-	return err
+// Report adds the node's tunnel key and current address to req, and sends req to the leader. The
+// leader identifies the node by its certificate's key, so the address may change.
+func (r reporter) Report(ctx context.Context, req *skeinv1.ReportRequest) error {
+	req.TunnelKey = r.group.network.tunnelKey()
+	req.Advertise = r.group.cfg.Advertise.String()
+	return r.group.cluster.Report(ctx, req)
 }

@@ -1,13 +1,18 @@
 package names
 
 import (
+	"context"
 	"maps"
 	"slices"
+	"sync"
+	"time"
 
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/release"
 	"github.com/skein-dev/skein/consensus/state"
 	"github.com/skein-dev/skein/internal/storage/volumename"
+	"github.com/skein-dev/skein/internal/storage/volumename/namemsg"
+	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
 // Started records that a node starts services of a project. It returns all runs of the project, and the
@@ -94,4 +99,24 @@ func (r *Registry) NodeRuns(node string) (projects map[string]volumename.Runs, r
 func (r *Registry) Reported(node string) bool {
 	_, reported := r.NodeRuns(node)
 	return reported
+}
+
+// storeRunsTimeout is how long a container waits for other nodes to store its image.
+const storeRunsTimeout = 2 * time.Second
+
+// RecordRuns is like Started, and also calls store for each node that should store the runs.
+func (r *Registry) RecordRuns(ctx context.Context, node string, req *skeinv1.RecordRunsRequest, store func(context.Context, string, *skeinv1.StoreRunsRequest)) *skeinv1.RecordRunsResponse {
+	project, others := r.Started(node, namemsg.ProjectOf(req.GetRuns()))
+	runs := namemsg.Project(project)
+
+	ctx, cancel := context.WithTimeout(ctx, storeRunsTimeout)
+	defer cancel()
+
+	// A node that fails gets the runs in the response to its next report.
+	var calls sync.WaitGroup
+	for _, other := range others {
+		calls.Go(func() { store(ctx, other, &skeinv1.StoreRunsRequest{Runs: runs}) })
+	}
+	calls.Wait()
+	return &skeinv1.RecordRunsResponse{Runs: runs}
 }
