@@ -2,17 +2,22 @@ package agenttest
 
 import (
 	"fmt"
+	"log/slog"
 	"os"
 	"path/filepath"
+	"strconv"
 	"strings"
 	"testing"
 	"time"
 
 	"github.com/google/go-cmp/cmp"
-	corev1 "k8s.io/api/core/v1"
+	"github.com/hashicorp/raft"
 
+	"github.com/skein-dev/skein/agent"
+	"github.com/skein-dev/skein/agent/cluster/bootstrap"
 	"github.com/skein-dev/skein/agent/cluster/migrate"
 	"github.com/skein-dev/skein/agent/object"
+	"github.com/skein-dev/skein/consensus"
 	"github.com/skein-dev/skein/consensus/state"
 	"github.com/skein-dev/skein/internal/protocol/compat"
 )
@@ -23,60 +28,100 @@ func (m *Machine) formatOnDisk() string {
 	return strings.TrimSpace(string(text))
 }
 
-// awaitKeyringChange returns as soon as any machine has applied a change of the Keyring, which is the first
-// and the last step of a migration.
-func (c *Cluster) awaitKeyringChange(since uint64) (version uint64) {
-	key := state.Key{Kind: object.KindKeyring, Name: object.KeyringName}
-	for deadline := time.Now().Add(time.Minute); time.Now().Before(deadline); time.Sleep(100 * time.Microsecond) {
-		for _, m := range c.machines {
-			a := m.proc.current()
-			if a == nil {
-				continue
-			}
-			if row, ok := a.Consensus().Store().Get(key); ok && row.Version > since {
-				return row.Version
-			}
-		}
-	}
-	c.fail("the Keyring has not changed")
-	return since
+// A hangingLog stops for a while after it has stored a number of transactions, before they can be applied.
+type hangingLog struct {
+	raft.LogStore
+	remaining int
+	hangs     chan<- struct{}
 }
 
+func (l *hangingLog) StoreLogs(logs []*raft.Log) error {
+	err := l.LogStore.StoreLogs(logs)
+	for _, entry := range logs {
+		if entry.Type != raft.LogCommand {
+			continue
+		}
+		l.remaining--
+		if l.remaining == 0 {
+			l.hangs <- struct{}{}
+			time.Sleep(time.Second)
+		}
+	}
+	return err
+}
+
+// cutPowerAtEntry starts all machines, and cuts their power when one has written a number of transactions.
+func (c *Cluster) cutPowerAtEntry(number int) {
+	hangs := make(chan struct{}, len(c.machines))
+	for _, m := range c.machines {
+		m.configure = func(cfg *agent.Config, _ *process) {
+			cfg.Host.Stores = func(dir string, evidence consensus.Evidence, log *slog.Logger) (*consensus.Stores, error) {
+				stores, err := consensus.OpenStoresWith(dir, evidence, log)
+				if err == nil {
+					stores.Log = &hangingLog{LogStore: stores.Log, remaining: number, hangs: hangs}
+				}
+				return stores, err
+			}
+		}
+		m.start(false, nil, "")
+	}
+
+	select {
+	case <-hangs:
+	case <-time.After(time.Minute):
+		c.fail("no machine has written %d transactions", number)
+	}
+	for _, m := range c.machines {
+		c.PowerOff(m)
+		m.configure = nil
+	}
+}
+
+// isMigrated reports whether a store has a recent format, and no old form of an object.
+func isMigrated(store *state.Store) bool {
+	const firstFormat = 4
+	rest, err := migrate.Plan(store, firstFormat)
+	ring := decoded[object.Keyring](store, object.KindKeyring)[0]
+	format, _ := strconv.Atoi(ring.Annotations[bootstrap.FormatAnnotation]) // 0 in the first release
+
+	return err == nil && len(rest) == 0 && format >= compat.PreviousFormat && ring.Annotations["skein.dev/migrating-from"] == ""
+}
+
+// The migration of these releases has three transactions: it raises the format, converts, and ends.
 func TestPowerCutDuringMigration(t *testing.T) {
 	skipIfShort(t)
 	t.Parallel()
 	for _, r := range []release{release4, release11} {
-		t.Run(string(r), func(t *testing.T) {
-			t.Parallel()
-			r.withMachines(t, func(c *Cluster, old *state.Store) {
-				for _, m := range c.machines {
-					m.start(false, nil, "")
-				}
-				c.awaitKeyringChange(old.Index())
-				for _, m := range c.machines {
-					c.PowerOff(m)
-				}
-				if rest, _ := migrate.Plan(c.stores.latest(), 4); len(rest) == 0 {
-					c.fail("the migration was complete before the power cut")
-				}
-
-				start := time.Now()
-				for _, m := range c.machines {
-					c.Start(m)
-				}
-				c.eventually(time.Minute, "all Pods are ready", func() string { return c.whyNotResumed(start) })
-
-				store := c.stores.latest()
-				if rest, err := migrate.Plan(store, 4); len(rest) > 0 || err != nil {
-					c.fail("the migration is incomplete: %v, %v", rest, err)
-				}
-				for _, before := range decoded[corev1.PersistentVolume](old, object.KindPersistentVolume) {
-					if row, ok := store.Get(object.KeyOf(before)); !ok || row.UID != string(before.UID) {
-						c.fail("volume %s is lost", before.Name)
-					}
-				}
+		for entry := 1; entry <= 3; entry++ {
+			t.Run(fmt.Sprint(r, "/", entry), func(t *testing.T) {
+				t.Parallel()
+				r.withMachines(t, func(c *Cluster, old *state.Store) { c.migrateWithPowerCut(old, entry) })
 			})
-		})
+		}
+	}
+}
+
+func (c *Cluster) migrateWithPowerCut(old *state.Store, entry int) {
+	c.cutPowerAtEntry(entry)
+	if isMigrated(c.stores.latest()) {
+		c.fail("the migration was complete before the power cut")
+	}
+	time.Sleep(time.Minute)
+
+	start := time.Now()
+	for _, m := range c.machines {
+		c.Start(m)
+	}
+	c.eventually(time.Minute, "all Pods are ready", func() string { return c.whyNotResumed(start) })
+
+	store := c.stores.latest()
+	if !isMigrated(store) {
+		c.fail("the migration is incomplete")
+	}
+	for _, before := range old.List(object.KindPersistentVolume, "", "") {
+		if row, ok := store.Get(before.Key); !ok || row.UID != before.UID {
+			c.fail("volume %s is lost", before.Key.Name)
+		}
 	}
 }
 

@@ -213,9 +213,6 @@ func raisePriority(log *slog.Logger) {
 	if err := os.WriteFile("/proc/self/oom_score_adj", []byte(strconv.Itoa(oomScore)), 0); err != nil {
 		log.Debug("cannot lower the agent's OOM score", "err", err)
 	}
-	// Older builds raised the shim's timer slack. After a reload, this process would inherit that
-	// value.
-	server.ResetTimerSlack()
 }
 
 // gcPercent is the agent's GOGC. It is lower than Go's default because the agent shares the
