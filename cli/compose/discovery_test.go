@@ -98,8 +98,8 @@ func TestAssumedGrantGivesTheSameObjects(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if m.TrialObstacle(func(string) bool { return true }) != "" || strings.Contains(fmt.Sprint(m.Objects), "hostPath") {
-			t.Errorf("the writable mount of the socket needs host access, or prevents a trial: %v", m.Objects)
+		if strings.Contains(fmt.Sprint(m.Objects), "hostPath") {
+			t.Errorf("the writable mount of the socket needs host access: %v", m.Objects)
 		}
 		for _, o := range m.Objects[1:] { // the Namespace has the path of the file
 			fields = append(fields, o.Fields)

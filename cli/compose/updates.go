@@ -3,7 +3,6 @@ package compose
 import (
 	"cmp"
 	"encoding/json"
-	"fmt"
 	"path"
 	"slices"
 	"strings"
@@ -218,44 +217,4 @@ func (c *converter) declaredServices() map[string]autoupdate.Service {
 		services[w.app()] = service
 	}
 	return services
-}
-
-// TrialObstacle returns why the project cannot run as a trial in a cluster without rehearsals, or "".
-// lacksSnapshots reports that of a claim.
-func (m *Manifest) TrialObstacle(lacksSnapshots func(claim string) bool) string {
-	hasData := false
-	onHostNetwork := ""
-	for _, o := range m.Objects {
-		spec := o.podSpec()
-		if spec.HostNetwork {
-			onHostNetwork = o.Service
-		}
-
-		for _, volume := range writableVolumes(spec) {
-			claim := volume.PersistentVolumeClaim
-			hasData = hasData || claim != nil
-			if claim != nil && lacksSnapshots(claim.ClaimName) {
-				return "persistentvolumeclaim/" + claim.ClaimName + " is not mirrored and has no snapshots"
-			}
-			if host := volume.HostPath; host != nil && (host.Type == nil || *host.Type != corev1.HostPathCharDev) {
-				return fmt.Sprintf("%s can write to the host path %s, which has no snapshots", o.Service, host.Path)
-			}
-		}
-	}
-
-	if hasData && onHostNetwork != "" {
-		return onHostNetwork + " uses the host's network"
-	}
-	return ""
-}
-
-func writableVolumes(spec *corev1.PodSpec) (volumes []*corev1.Volume) {
-	mounts := mountsOf(spec)
-	for i := range spec.Volumes {
-		v := &spec.Volumes[i]
-		if slices.ContainsFunc(mounts, func(m *corev1.VolumeMount) bool { return m.Name == v.Name && !m.ReadOnly }) {
-			volumes = append(volumes, v)
-		}
-	}
-	return volumes
 }

@@ -252,20 +252,3 @@ func TestPolicyListsOverriddenFields(t *testing.T) {
 		}
 	}
 }
-
-func TestTrialObstacle(t *testing.T) {
-	t.Parallel()
-	for service, want := range map[string]string{
-		"volumes: [mirrored:/a, plain:/b:ro, /srv/c:/c:ro]": "",
-		"network_mode: host":                         "",
-		"volumes: [plain:/b]":                        "persistentvolumeclaim/plain is not mirrored and has no snapshots",
-		"volumes: [/srv/c:/c]":                       "a can write to the host path /srv/c, which has no snapshots",
-		"volumes: [mirrored:/a], network_mode: host": "a uses the host's network",
-	} {
-		file := "volumes: {mirrored: {}, plain: {}}\nservices: {a: {image: app, " + service + "}}"
-		m, _ := (&memoryEnv{t: t}).apply(map[string]string{"compose.yaml": file}, Options{})
-		if got := m.TrialObstacle(func(claim string) bool { return claim == "plain" }); got != want {
-			t.Errorf("%s: got %q, want %q", service, got, want)
-		}
-	}
-}
