@@ -266,6 +266,33 @@ func TestControllersAreIndependent(t *testing.T) {
 	}
 }
 
+// storeParts lists the packages that agent/store consists of. Each may import those before it.
+var storeParts = strings.Fields(`
+	internal/describe internal/reject internal/request internal/lookup internal/addresses internal/secrets
+	internal/hooks internal/owners internal/access internal/quotas internal/claims internal/scaling
+	internal/workloads internal/extensions internal/network internal/projects internal/security
+	internal/kindrules internal/removal activation previews volumeops restores`)
+
+func TestStorePartsImportOnlyEarlierParts(t *testing.T) {
+	const store = module + "agent/store/"
+	for _, p := range listPackages(t, "./agent/store/...") {
+		own := strings.TrimPrefix(p.ImportPath, store)
+		position := slices.Index(storeParts, own)
+		if position < 0 {
+			if strings.HasPrefix(own, "internal/") {
+				t.Errorf("storeParts has no entry for agent/store/%s", own)
+			}
+			continue
+		}
+
+		for _, dep := range p.Deps {
+			if name := strings.TrimPrefix(dep, store); slices.Index(storeParts, name) > position {
+				t.Errorf("agent/store/%s must not depend on agent/store/%s", own, name)
+			}
+		}
+	}
+}
+
 func TestPackagesHaveDocComments(t *testing.T) {
 	for _, p := range listPackages(t, "./...") {
 		if len(p.GoFiles) == 0 || strings.Contains(p.ImportPath, "/proto/") {

@@ -201,7 +201,7 @@ var bugs = []bug{
 	}}},
 	{name: "releases: a waiting apply returns the image from before a trial", releases: true, seed: 68, edits: []edit{keepFirstDigests}},
 	{name: "releases: a hung service can be stopped during its trial", releases: true, seed: 229, edits: []edit{{
-		"agent/store/operation.go", "s.interferes(w, op) {", "s.interferes(w, op) && !BUG {",
+		"agent/store/internal/projects/projects.go", "ru.interferes(w, op) {", "ru.interferes(w, op) && !BUG {",
 	}}},
 	{name: "releases: a partly applied release gets an update", releases: true, seed: 241, edits: []edit{{
 		"agent/leader/releases/imageupdate/convert.go", "accepted.Partial(h.History); r != nil", "accepted.Partial(h.History); r != nil && !BUG",

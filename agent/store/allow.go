@@ -10,6 +10,8 @@ import (
 
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/manifest"
+	"github.com/skein-dev/skein/agent/store/internal/reject"
+	"github.com/skein-dev/skein/agent/store/internal/request"
 	"github.com/skein-dev/skein/consensus/state"
 )
 
@@ -34,17 +36,17 @@ func (s *Store) withUpdatedNamespaces(manifests []manifest.Manifest) []manifest.
 // allow grants each namespace the privileges whose absence caused the set's objects to be rejected.
 // It does so only if the request sets Allow and the writer may change Pod policies. It reports whether
 // the set must be prepared again.
-func (s *Store) allow(set *changeSet, violations []violation) (bool, error) {
-	permitted := set.apply.Allow && set.by.can(changePodPolicy("")) == nil
-	if !permitted || len(violations) == 0 || len(set.allowed) > 0 {
+func (s *Store) allow(set *request.Set, violations []reject.Violation) (bool, error) {
+	permitted := set.Apply.Allow && set.By.Check(request.ChangePodPolicy("")) == nil
+	if !permitted || len(violations) == 0 || len(set.Allowed) > 0 {
 		return false, nil
 	}
 	kind, _ := object.KindNamed(object.KindNamespace)
-	set.allowed = make(map[string][]violation)
+	set.Allowed = make(map[string][]reject.Violation)
 	for _, l := range violations {
-		set.allowed[l.key.Namespace] = append(set.allowed[l.key.Namespace], l)
+		set.Allowed[l.Key.Namespace] = append(set.Allowed[l.Key.Namespace], l)
 	}
-	for name, violations := range set.allowed {
+	for name, violations := range set.Allowed {
 		ns := &corev1.Namespace{}
 		if row, ok := s.state().Get(state.Key{Kind: object.KindNamespace, Name: name}); ok {
 			var err error
@@ -52,51 +54,51 @@ func (s *Store) allow(set *changeSet, violations []violation) (bool, error) {
 				return false, err
 			}
 		}
-		for i := range set.given {
-			if given, ok := set.given[i].Object.(*corev1.Namespace); ok && given.Name == name {
+		for i := range set.Given {
+			if given, ok := set.Given[i].Object.(*corev1.Namespace); ok && given.Name == name {
 				ns = given
 			}
 		}
-		ns = withPrivileges(ns, violations)
+		ns = reject.WithPrivileges(ns, violations)
 		ns.Name = name
-		delete(set.reviewed, object.KeyOf(ns))
-		set.given = append(set.given, manifest.Manifest{Kind: kind, Object: ns})
+		delete(set.Reviewed, object.KeyOf(ns))
+		set.Given = append(set.Given, manifest.Manifest{Kind: kind, Object: ns})
 	}
 	return true, nil
 }
 
 // grantChanges returns the changes for the namespaces that get new privileges and have no manifest.
-func grantChanges(set *changeSet) (out []Change) {
-	for _, name := range slices.Sorted(maps.Keys(set.allowed)) {
+func grantChanges(set *request.Set) (out []Change) {
+	for _, name := range slices.Sorted(maps.Keys(set.Allowed)) {
 		key := state.Key{Kind: object.KindNamespace, Name: name}
-		if set.contains(key) {
+		if set.Contains(key) {
 			continue
 		}
-		out = append(out, Change{Key: key, MustExist: true, draft: func(_ context.Context, w *write) error {
-			w.next = w.old
+		out = append(out, Change{Key: key, MustExist: true, Draft: func(_ context.Context, w *request.Write) error {
+			w.Next = w.Old
 			grant(w)
-			return checkApply(w.by, key, true)
+			return request.CheckApply(w.By, key, true)
 		}})
 	}
 	return out
 }
 
 // grant adds the newly granted privileges to the desired object, if it is a namespace.
-func grant(w *write) {
-	ns, ok := w.next.(*corev1.Namespace)
-	if !ok || len(w.batch.allowed[ns.Name]) == 0 {
+func grant(w *request.Write) {
+	ns, ok := w.Next.(*corev1.Namespace)
+	if !ok || len(w.Set.Allowed[ns.Name]) == 0 {
 		return
 	}
-	granted := w.batch.allowed[ns.Name]
+	granted := w.Set.Allowed[ns.Name]
 	action := manifest.Configured
-	if w.before == nil {
+	if w.Before == nil {
 		action = manifest.Created
 	}
-	w.setNext(withPrivileges(ns, granted), action)
-	w.result.Warnings = append(w.result.Warnings, "namespace/"+ns.Name+": Pods in this namespace are now allowed to use: "+strings.Join(privilegeNames(granted), ", "))
+	w.SetNext(reject.WithPrivileges(ns, granted), action)
+	w.Result.Warnings = append(w.Result.Warnings, "namespace/"+ns.Name+": Pods in this namespace are now allowed to use: "+strings.Join(privilegeNames(granted), ", "))
 }
 
-func privilegeNames(violations []violation) []string {
+func privilegeNames(violations []reject.Violation) []string {
 	var out []string
 	for _, l := range violations {
 		out = append(out, l.Description())

@@ -1,6 +1,7 @@
 package store
 
 import (
+	"cmp"
 	"context"
 	"maps"
 	"slices"
@@ -12,31 +13,12 @@ import (
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/crd"
 	"github.com/skein-dev/skein/agent/object/manifest"
+	"github.com/skein-dev/skein/agent/store/internal/describe"
+	"github.com/skein-dev/skein/agent/store/internal/lookup"
+	"github.com/skein-dev/skein/agent/store/internal/reject"
+	"github.com/skein-dev/skein/agent/store/internal/request"
 	"github.com/skein-dev/skein/consensus/state"
 )
-
-// ApplyOptions controls how manifests are applied. The zero value creates or updates objects.
-type ApplyOptions struct {
-	Create bool // fail if an object already exists
-	Force  bool // overwrite fields that other commands have set
-	DryRun bool // do not commit
-	Diff   bool // like DryRun, and report differences and conflicts
-	Allow  bool // grant namespaces the host access that their Pods request
-	// Prune, if not nil, deletes objects that earlier manifests created and that these manifests
-	// omit. Only objects whose labels it returns true for are deleted.
-	Prune func(labels map[string]string) bool
-	// Remove deletes these objects too, if they exist.
-	Remove []state.Key
-	// Copy makes a dry run apply the rules for copies to a project that may not be one yet.
-	Copy PlannedCopy
-}
-
-// Applied is the result of applying a set of manifests.
-type Applied struct {
-	Results []Result
-	Objects []object.Object // resulting objects, with Secret values unencrypted
-	Skipped int             // number of manifests skipped because the cluster generates their objects
-}
 
 // Apply atomically creates or updates objects to match the manifests. Only
 // CustomResourceDefinitions are stored separately; see applyDefinitions.
@@ -51,28 +33,28 @@ func (s *Store) Apply(ctx context.Context, by Writer, manifests []manifest.Manif
 	if err := s.run(ctx, set); err != nil {
 		return nil, err
 	}
-	followers, err := s.followers(set)
-	return &Applied{Results: append(set.results(), followers...), Objects: set.out.Objects, Skipped: skipped}, err
+	followers, err := s.workloads.Followers(set)
+	return &Applied{Results: append(set.Results(), followers...), Objects: set.Out.Objects, Skipped: skipped}, err
 }
 
-func (s *Store) newApplySet(by Writer, manifests []manifest.Manifest, opt ApplyOptions) (set *changeSet, skipped int, err error) {
-	set = newChangeSet(by, Options{DryRun: opt.DryRun || opt.Diff})
-	if set.manifests, err = s.withSystemNamespaces(manifests); err != nil {
+func (s *Store) newApplySet(by Writer, manifests []manifest.Manifest, opt ApplyOptions) (set *request.Set, skipped int, err error) {
+	set = request.NewSet(by, Options{DryRun: opt.DryRun || opt.Diff})
+	if set.Manifests, err = s.withSystemNamespaces(manifests); err != nil {
 		return nil, 0, err
 	}
-	set.apply = opt
-	set.given = s.withUpdatedNamespaces(set.manifests)
+	set.Apply = opt
+	set.Given = s.withUpdatedNamespaces(set.Manifests)
 	var merges []Change
-	for i := range set.manifests {
-		if _, exists := s.state().Get(set.manifests[i].Key()); !exists && set.manifests[i].IsOwnedPod() {
+	for i := range set.Manifests {
+		if _, exists := s.state().Get(set.Manifests[i].Key()); !exists && set.Manifests[i].IsOwnedPod() {
 			skipped++
 		} else {
-			merges = append(merges, s.mergeChange(&set.manifests[i]))
+			merges = append(merges, s.mergeChange(&set.Manifests[i]))
 		}
 	}
-	set.changes = func() ([]Change, error) {
-		if set.allowed == nil {
-			set.given = s.withUpdatedNamespaces(set.manifests)
+	set.Changes = func() ([]Change, error) {
+		if set.Allowed == nil {
+			set.Given = s.withUpdatedNamespaces(set.Manifests)
 		}
 		pruned, err := s.pruneChanges(set)
 		return slices.Concat(merges, grantChanges(set), pruned, s.removeChanges(set)), err
@@ -80,43 +62,38 @@ func (s *Store) newApplySet(by Writer, manifests []manifest.Manifest, opt ApplyO
 	return set, skipped, nil
 }
 
-// contains reports whether the set has a manifest for key.
-func (set *changeSet) contains(key state.Key) bool {
-	return slices.ContainsFunc(set.manifests, func(m manifest.Manifest) bool { return m.Key() == key })
-}
-
 // mergeChange returns the change that applies a manifest.
 func (s *Store) mergeChange(m *manifest.Manifest) Change {
-	return Change{Key: m.Key(), draft: func(ctx context.Context, w *write) error {
+	return Change{Key: m.Key(), Draft: func(ctx context.Context, w *request.Write) error {
 		key := w.Key
-		exists := w.before != nil
-		create := w.batch.apply.Create
-		if err := checkCompare(w.by, key, exists); err != nil {
+		exists := w.Before != nil
+		create := w.Set.Apply.Create
+		if err := checkCompare(w.By, key, exists); err != nil {
 			return err
 		}
-		switch system := isSystemClass(key); {
-		case exists && !create && marksProjectOnly(w.by, m, w.before):
+		switch system := lookup.IsSystemClass(key); {
+		case exists && !create && marksProjectOnly(w.By, m, w.Before):
 			return markProject(w, m)
-		case create && (system || exists && !IsUnusedNamespace(w.before)):
-			return errorf(AlreadyExists, `update it with "skein apply", or delete it first`,
-				"%s %q already exists%s%s", m.Kind.Singular, key.Name, inNamespace(key.Namespace), nothingChanged)
+		case create && (system || exists && !lookup.IsUnusedNamespace(w.Before)):
+			return reject.Errorf(AlreadyExists, `update it with "skein apply", or delete it first`,
+				"%s %q already exists%s%s", m.Kind.Singular, key.Name, describe.InNamespace(key.Namespace), reject.NothingChanged)
 		case system: // validation ensures that the manifest matches the built-in class
-			class, err := object.DecodeAny(systemClasses(key.Name)[0])
-			w.old = class
-			w.next = class
+			class, err := object.DecodeAny(lookup.SystemClasses(key.Name)[0])
+			w.Old = class
+			w.Next = class
 			return err
 		case m.Generated && !create:
 			return m.Reject("metadata.generateName", `set metadata.name, or use "skein create -f"`, "cannot be applied, because each apply would create another object")
 		}
-		if err := s.checkNamespace(key.Namespace, w.batch.manifests); err != nil {
+		if err := lookup.CheckNamespace(s.state(), key.Namespace, w.Set.Manifests); err != nil {
 			return err
 		}
-		w.manifest = m
-		if err := w.rules.merge(ctx, w); err != nil {
+		w.Manifest = m
+		if err := w.Rules.Merge(ctx, w); err != nil {
 			return err
 		}
-		if dropRequiredPaths(w.next, m) {
-			w.setNext(w.next, manifest.Configured)
+		if dropRequiredPaths(w.Next, m) {
+			w.SetNext(w.Next, manifest.Configured)
 		}
 		grant(w)
 		return nil
@@ -125,42 +102,42 @@ func (s *Store) mergeChange(m *manifest.Manifest) Change {
 
 // applyDefinitions makes the changed definitions of a set available to its custom objects. A few
 // definitions can fill a transaction, so it stores each on its own once the whole set is admitted.
-func (s *Store) applyDefinitions(ctx context.Context, set *changeSet) (err error) {
+func (s *Store) applyDefinitions(ctx context.Context, set *request.Set) (err error) {
 	var changed []Change
-	var rejected rejections
-	set.definitions = map[string]*crd.Definition{}
-	for i := range set.manifests {
-		if set.manifests[i].Kind.Name != object.KindCustomResourceDefinition {
+	var rejected reject.List
+	set.Definitions = map[string]*crd.Definition{}
+	for i := range set.Manifests {
+		if set.Manifests[i].Kind.Name != object.KindCustomResourceDefinition {
 			continue
 		}
-		w := s.prepare(ctx, set, s.mergeChange(&set.manifests[i]))
-		if w.err == nil && w.dirty {
+		w := s.prepare(ctx, set, s.mergeChange(&set.Manifests[i]))
+		if w.Err == nil && w.Dirty {
 			changed = append(changed, w.Change)
-			set.definitions[w.Key.Name], w.err = crd.Pending(w.next.(*apiextensionsv1.CustomResourceDefinition))
+			set.Definitions[w.Key.Name], w.Err = crd.Pending(w.Next.(*apiextensionsv1.CustomResourceDefinition))
 		}
-		if !rejected.add(w.Key, w.err) {
-			return w.err
+		if !rejected.Add(w.Key, w.Err) {
+			return w.Err
 		}
 	}
-	if err := rejected.err(); err != nil || len(changed) == 0 || set.DryRun {
+	if err := rejected.Err(); err != nil || len(changed) == 0 || set.DryRun {
 		return err
 	}
-	set.trial = true
+	set.Trial = true
 	if err := s.run(ctx, set); err != nil {
 		return err
 	}
-	set.trial = false
+	set.Trial = false
 	for _, c := range changed {
-		one := newChangeSet(set.by, set.Options, c)
-		one.apply = set.apply
-		one.reviewed = set.reviewed
+		one := request.NewSet(set.By, set.Options, c)
+		one.Apply = set.Apply
+		one.Reviewed = set.Reviewed
 		if err := s.run(ctx, one); err != nil {
 			return err
 		}
-		stored := one.writes[0]
-		stored.dirty = false
-		stored.committed = true
-		set.reviewed[c.Key] = stored
+		stored := one.Writes[0]
+		stored.Dirty = false
+		stored.Committed = true
+		set.Reviewed[c.Key] = stored
 	}
 	return nil
 }
@@ -168,14 +145,14 @@ func (s *Store) applyDefinitions(ctx context.Context, set *changeSet) (err error
 // pruneChanges returns deletions for the objects that earlier manifests created, that match the
 // selector and that the set omits. It looks only in the set's namespaces. Namespaces are never
 // pruned, because that would delete their contents.
-func (s *Store) pruneChanges(set *changeSet) (out []Change, err error) {
-	if set.apply.Prune == nil {
+func (s *Store) pruneChanges(set *request.Set) (out []Change, err error) {
+	if set.Apply.Prune == nil {
 		return nil, nil
 	}
 	named := make(map[state.Key]bool)
 	namespaces := make(map[string]bool)
-	for i := range set.manifests {
-		key := set.manifests[i].Key()
+	for i := range set.Manifests {
+		key := set.Manifests[i].Key()
 		named[key] = true
 		if key.Namespace != "" {
 			namespaces[key.Namespace] = true
@@ -191,14 +168,14 @@ func (s *Store) pruneChanges(set *changeSet) (out []Change, err error) {
 		}
 		for _, ns := range slices.Sorted(maps.Keys(namespaces)) {
 			for _, row := range s.state().List(kind.Name, ns, "") {
-				if named[row.Key] || !set.apply.Prune(object.Labels(row)) {
+				if named[row.Key] || !set.Apply.Prune(object.Labels(row)) {
 					continue
 				}
 				obj, err := object.DecodeAny(row)
 				if err != nil {
 					return nil, err
 				}
-				if manifest.Prunable(obj, set.apply.Prune) {
+				if manifest.Prunable(obj, set.Apply.Prune) {
 					out = append(out, pruneChange(row))
 				}
 			}
@@ -208,9 +185,9 @@ func (s *Store) pruneChanges(set *changeSet) (out []Change, err error) {
 }
 
 // removeChanges returns the deletions that ApplyOptions.Remove requests.
-func (s *Store) removeChanges(set *changeSet) (out []Change) {
-	for _, key := range set.apply.Remove {
-		if row, exists := s.state().Get(key); exists && !set.contains(key) {
+func (s *Store) removeChanges(set *request.Set) (out []Change) {
+	for _, key := range set.Apply.Remove {
+		if row, exists := s.state().Get(key); exists && !set.Contains(key) {
 			out = append(out, pruneChange(row))
 		}
 	}
@@ -219,8 +196,36 @@ func (s *Store) removeChanges(set *changeSet) (out []Change) {
 
 func pruneChange(row *state.Row) Change {
 	opt := &DeleteOptions{UID: row.UID, Propagation: metav1.DeletePropagationBackground}
-	return Change{Key: row.Key, Delete: opt, draft: func(_ context.Context, w *write) error {
-		w.result.Action = Pruned
-		return w.by.can(authz.OnKey("delete", w.Key))
+	return Change{Key: row.Key, Delete: opt, Draft: func(_ context.Context, w *request.Write) error {
+		w.Result.Action = Pruned
+		return w.By.Check(authz.OnKey("delete", w.Key))
 	}}
+}
+
+// Precheck returns the reasons for which the objects would be rejected, or nil if there are none.
+// It ignores errors in the manifests' fields, because the manifests may be only partly parsed.
+func (s *Store) Precheck(ctx context.Context, by Writer, manifests []manifest.Manifest, opt ApplyOptions) error {
+	set, _, err := s.newApplySet(by.From(request.FromPrecheck), manifests, opt)
+	if err != nil {
+		return err
+	}
+	found := reject.List{}
+	for i := range set.Manifests {
+		m := &set.Manifests[i]
+		var err error
+		if m.Kind.Name == object.KindService || m.Kind.Name == object.KindRouter { // their steps allocate addresses
+			_, exists := s.state().Get(m.Key())
+			err = cmp.Or(checkCompare(by, m.Key(), exists), lookup.CheckNamespace(s.state(), m.Key().Namespace, set.Manifests))
+		} else if !m.Untyped() {
+			_, err = s.planWrite(s.prepare(ctx, set, s.mergeChange(m)))
+		}
+		if !found.Add(m.Key(), err) {
+			break
+		}
+	}
+	found.ManifestErrs = nil
+	if opt.Allow && by.Check(request.ChangePodPolicy("")) == nil {
+		found.Violations = nil
+	}
+	return found.Err()
 }

@@ -105,7 +105,7 @@ func TestAutomaticWarnsAboutNodes(t *testing.T) {
 
 	wantOutcome(t, "apply", applyText(t, s, dataClaim+automaticClass), "only one node supports mirrored volumes")
 	claim, _ := storedAs[corev1.PersistentVolumeClaim](t, s, dataClaimKey)
-	if mirrored, err := s.WillMirror(claim); mirrored || err != nil {
+	if mirrored, err := s.Volumes().WillMirror(claim); mirrored || err != nil {
 		t.Errorf("WillMirror = %t, %v; want false", mirrored, err)
 	}
 }

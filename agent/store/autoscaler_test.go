@@ -28,7 +28,7 @@ type fixture struct {
 func newFixture(t *testing.T) fixture {
 	n := 0
 	s := newStore()
-	s.cfg.UID = func() string { n++; return fmt.Sprint("u", n) }
+	s.configure(func(cfg *Config) { cfg.UID = func() string { n++; return fmt.Sprint("u", n) } })
 	return fixture{t, s}
 }
 

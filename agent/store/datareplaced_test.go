@@ -7,6 +7,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/skein-dev/skein/agent/object"
+	"github.com/skein-dev/skein/agent/store/volumeops"
 	"github.com/skein-dev/skein/consensus/state"
 )
 
@@ -15,7 +16,7 @@ func TestRestoreRecordsReplacedData(t *testing.T) {
 	s := newStore()
 	first := time.Date(2026, 5, 1, 12, 0, 0, 0, time.UTC)
 	now := first
-	s.cfg.Now = func() time.Time { return now }
+	s.configure(func(cfg *Config) { cfg.Now = func() time.Time { return now } })
 
 	for _, step := range []struct {
 		volume  string
@@ -27,8 +28,8 @@ func TestRestoreRecordsReplacedData(t *testing.T) {
 		{"pvc-3", true, first.Add(time.Hour)},
 		{"pvc-4", false, first.Add(3 * time.Hour)},
 	} {
-		volumes := []RestoredVolume{{Claim: "data", ID: step.volume, Size: "1Gi"}}
-		if _, err := s.BindRestored(t.Context(), Restore{Namespace: DefaultNamespace, Node: "n1", Volumes: volumes, CurrentData: step.current}); err != nil {
+		volumes := []volumeops.RestoredVolume{{Claim: "data", ID: step.volume, Size: "1Gi"}}
+		if _, err := s.Volumes().BindRestored(t.Context(), volumeops.Restore{Namespace: DefaultNamespace, Node: "n1", Volumes: volumes, CurrentData: step.current}); err != nil {
 			t.Fatal(err)
 		}
 

@@ -4,6 +4,8 @@ import (
 	"maps"
 	"sync"
 	"time"
+
+	"github.com/skein-dev/skein/agent/store/internal/reject"
 )
 
 // Limits on the Events that one writer creates or updates. Each write is an entry in the Raft log.
@@ -34,7 +36,7 @@ func (r *eventRates) admit(writer string, now time.Time) error {
 	}
 	debt := max(r.repaid[writer].Sub(now), 0) + eventInterval
 	if debt > window {
-		return errorf(TooManyRequests, "record fewer Events", "too many Events: the limit for each user is %d a second, after a burst of %d",
+		return reject.Errorf(TooManyRequests, "record fewer Events", "too many Events: the limit for each user is %d a second, after a burst of %d",
 			time.Second/eventInterval, eventBurst)
 	}
 	r.repaid[writer] = now.Add(debt)

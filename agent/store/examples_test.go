@@ -10,6 +10,7 @@ import (
 
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/manifest"
+	"github.com/skein-dev/skein/agent/store/internal/workloads"
 )
 
 const (
@@ -71,7 +72,7 @@ func TestExamplesApply(t *testing.T) {
 			}
 			for _, obj := range done.Objects {
 				if template, hasTemplate := object.PodTemplateOf(obj); hasTemplate {
-					for name, keys := range secretKeys(template.Spec) {
+					for name, keys := range workloads.SecretKeys(template.Spec) {
 						for _, key := range keys {
 							if !slices.Contains(secrets[name], key) {
 								t.Errorf("%s reads key %q of Secret %q, which no command in the header creates", object.KeyOf(obj), key, name)

@@ -8,19 +8,10 @@ import (
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/core"
 	"github.com/skein-dev/skein/agent/object/manifest"
+	"github.com/skein-dev/skein/agent/store/internal/lookup"
 	"github.com/skein-dev/skein/consensus/state"
 	logv1 "github.com/skein-dev/skein/proto/log/v1"
 )
-
-// IsUnusedNamespace reports whether row is a namespace that exists only because Kubernetes has it.
-// To users of skein's own API, such a namespace appears to be created on first use.
-func IsUnusedNamespace(row *state.Row) bool {
-	if row.Key.Kind != object.KindNamespace || !slices.Contains(core.KubernetesNamespaces, row.Key.Name) {
-		return false
-	}
-	ns, err := object.Decode[corev1.Namespace](row)
-	return err == nil && ns.Annotations[core.AnnotationUnused] != ""
-}
 
 func markUsed(ns object.Object) { delete(ns.GetAnnotations(), core.AnnotationUnused) }
 
@@ -34,7 +25,7 @@ func (s *Store) markUsedNamespaces(ops []*logv1.Op) ([]*logv1.Op, error) {
 			continue
 		}
 		row, exists := s.state().Get(key)
-		if !exists || !IsUnusedNamespace(row) {
+		if !exists || !lookup.IsUnusedNamespace(row) {
 			continue
 		}
 		ns, err := object.Decode[corev1.Namespace](row)
@@ -42,7 +33,7 @@ func (s *Store) markUsedNamespaces(ops []*logv1.Op) ([]*logv1.Op, error) {
 			return nil, err
 		}
 		if ns.DeletionTimestamp != nil {
-			continue // guardNamespaces rejects the write
+			continue // GuardNamespaces rejects the write
 		}
 		markUsed(ns)
 		op, err := object.Put(ns, row.Version)

@@ -12,14 +12,23 @@ import (
 	"github.com/skein-dev/skein/agent/object/apps"
 	"github.com/skein-dev/skein/agent/object/ingress"
 	"github.com/skein-dev/skein/agent/object/ownership"
+	"github.com/skein-dev/skein/agent/store/internal/claims"
+	"github.com/skein-dev/skein/agent/store/internal/lookup"
+	"github.com/skein-dev/skein/agent/store/internal/projects"
+	"github.com/skein-dev/skein/agent/store/internal/reject"
+	"github.com/skein-dev/skein/agent/store/internal/request"
+	"github.com/skein-dev/skein/agent/store/internal/workloads"
 	logv1 "github.com/skein-dev/skein/proto/log/v1"
 )
 
 // A step checks or completes a write to the kinds that it applies to.
 type step struct {
 	applies func(*object.Kind) bool
-	run     func(*Store, *write) error
+	run     func(*request.Write) error
 }
+
+// phases holds the mutations, the validations and the assignments.
+type phases [3][]step
 
 func anyKind(*object.Kind) bool    { return true }
 func withPods(k *object.Kind) bool { return k.PodTemplate != nil }
@@ -29,133 +38,140 @@ func kinds(names ...string) func(*object.Kind) bool {
 	return func(k *object.Kind) bool { return slices.Contains(names, k.Name) }
 }
 
-// policy marks a step as one of rulePolicies.
-func policy(run func(*Store, *write) error) func(*Store, *write) error {
-	return func(s *Store, w *write) error {
-		if w.by.exempt(rulePolicies) {
+// policy marks a step as one of RulePolicies.
+func policy(run func(*request.Write) error) func(*request.Write) error {
+	return func(w *request.Write) error {
+		if w.By.Exempt(request.RulePolicies) {
 			return nil
 		}
-		return run(s, w)
+		return run(w)
 	}
 }
 
 // unlessFinalizing skips a step for a change that leaves the spec of a terminating object as it is.
 // Otherwise a rule that has become stricter could prevent the removal of a finalizer.
-func unlessFinalizing(run func(*Store, *write) error) func(*Store, *write) error {
-	return func(s *Store, w *write) error {
-		if w.old != nil && w.old.GetDeletionTimestamp() != nil && w.old.GetGeneration() == w.next.GetGeneration() {
+func unlessFinalizing(run func(*request.Write) error) func(*request.Write) error {
+	return func(w *request.Write) error {
+		if w.Old != nil && w.Old.GetDeletionTimestamp() != nil && w.Old.GetGeneration() == w.Next.GetGeneration() {
 			return nil
 		}
-		return run(s, w)
+		return run(w)
 	}
 }
 
-// mutations complete an object that a user has written, and reject it if it is unusable.
-var mutations = []step{
-	{withPods, (*Store).markKubernetesDefaults},
-	{kinds(object.KindDeployment), (*Store).defaultLiveConfig},
-	{withPods, redirectRestart},
-	{withPods, (*Store).markRolloutSource},
-	{kinds(object.KindPod), func(s *Store, w *write) error {
-		if w.before != nil {
-			return nil
-		}
-		return s.setLimits(w.next, w.batch.manifests)
-	}},
-	{kinds(object.KindPod), (*Store).admitRuntimeClass},
-	{kinds(object.KindIngress), (*Store).checkIngress},
-	{withPods, func(_ *Store, w *write) error { return checkSize(w.next, w.before) }},
-	{kinds(object.KindEndpoints, object.KindEndpointSlice), func(s *Store, w *write) error { return s.checkManualEndpoints(w.next, w.before) }},
-}
-
-// validations enforce the rules that depend on the writer or on other objects.
-var validations = []step{
-	{anyKind, func(s *Store, w *write) error {
-		if w.before != nil {
-			return nil
-		}
-		return s.checkNamespace(w.Key.Namespace, w.batch.given)
-	}},
-	{anyKind, func(s *Store, w *write) error { return s.checkFormat(w.next) }},
-	{kinds(object.KindService, object.KindAddressPool, object.KindEndpoints, object.KindEndpointSlice), (*Store).checkRanges},
-	{anyKind, (*Store).checkWriter},
-	{kinds(object.KindAddressPool), (*Store).checkProvider},
-	{kinds(object.KindNamespace), (*Store).admitNamespace},
-	{kinds(object.KindEvent), (*Store).checkEventSubject},
-	{anyKind, policy((*Store).checkOwnersExist)},
-	{kinds(object.KindCustomResourceDefinition), (*Store).establishDefinition},
-	{kinds(object.KindMutatingWebhookConfiguration, object.KindValidatingWebhookConfiguration), (*Store).checkMatchConditions},
-	{kinds(admissionpolicy.KindPolicy, admissionpolicy.KindBinding), (*Store).admitPolicy},
-	{kinds(object.KindAPIService), (*Store).checkAPIGroup},
-	{func(k *object.Kind) bool { return object.IsCustom(k.Name) }, policy((*Store).checkCustomVersion)},
-	{concernsCopies, unlessFinalizing((*Store).checkCopy)},
-	{kinds(object.KindProjectPlacement), (*Store).admitPlacement},
-	{kinds(object.KindProjectNetwork, object.KindDockerNetwork), policy((*Store).checkSubnets)},
-	{kinds(object.KindProjectNetwork), policy((*Store).checkFixedAddresses)},
-	{kinds(object.KindPersistentVolumeClaim), policy((*Store).checkPlacedClaim)},
-	{withPods, unlessFinalizing((*Store).checkPlacedMounts)},
-	{withPods, unlessFinalizing((*Store).checkPodSecurity)},
-	{kinds(object.KindPod), (*Store).checkHeldClaims},
-	{kinds(object.KindPod), (*Store).checkClosure},
-	{withPods, policy((*Store).checkNamedNode)},
-	{kinds(object.KindPod), (*Store).checkResize},
-	{withPods, policy(func(s *Store, w *write) error { return s.checkRouterHostPorts(w.next, w.before, w.batch.given) })},
-	{kinds(object.KindPod, object.KindPersistentVolumeClaim), policy(func(s *Store, w *write) error { return s.checkLimits(w.next, w.before, w.batch.given) })},
-	{kinds(object.KindConfigMap, object.KindSecret), func(s *Store, w *write) error { return s.CheckNotRevisionCopy(w.before) }},
-	{kinds(object.KindPersistentVolumeClaim), func(s *Store, w *write) error { return s.checkGrowth(w.next, w.before) }},
-	{kinds(object.KindPersistentVolumeClaim), (*Store).checkSoleUser},
-	{kinds(object.KindPersistentVolumeClaim, object.KindStatefulSet), policy((*Store).checkMirrored)},
-}
-
-// assignments fill in the values that only the cluster may choose.
-var assignments = []step{
-	{kinds(object.KindNamespace), func(_ *Store, w *write) error { markUsed(w.next); return nil }},
-	{kinds(object.KindPod, object.KindNode, object.KindPersistentVolume), func(_ *Store, w *write) error { return keepVolumeAnnotations(w.next, w.before) }},
-	{kinds(object.KindEndpoints, object.KindEndpointSlice), func(s *Store, w *write) error { return s.notePodAddresses(w.next) }},
-	{kinds(object.KindPod), (*Store).applyPodAccount},
-	{kinds(object.KindSecret), (*Store).seal},
-	{kinds(object.KindService), func(s *Store, w *write) error { return s.serviceIPs.allocate(w.next.(*corev1.Service)) }},
-	{kinds(object.KindRouter), policy(func(s *Store, w *write) error { return s.serviceIPs.reserveRouterAddress(w.next.(*ingress.Router)) })},
-	{writable, func(s *Store, w *write) error {
-		if w.tracked {
-			if scale := w.kind.Scale; scale != nil && w.old != nil && !reflect.DeepEqual(scale(w.old), scale(w.next)) {
-				ownership.RecordScaleTime(w.stored, s.cfg.Now())
+// mutations returns the steps that complete an object that a user has written, and reject it if it
+// is unusable.
+func (s *Store) mutations() []step {
+	return []step{
+		{withPods, s.workloads.MarkKubernetesDefaults},
+		{kinds(object.KindDeployment), s.workloads.DefaultLiveConfig},
+		{withPods, redirectRestart},
+		{withPods, s.workloads.MarkRolloutSource},
+		{kinds(object.KindPod), func(w *request.Write) error {
+			if w.Before != nil {
+				return nil
 			}
-			return nil
-		}
-		return s.trackFields(w)
-	}},
+			return s.quotas.SetLimits(w.Next, w.Set.Manifests)
+		}},
+		{kinds(object.KindPod), s.workloads.AdmitRuntimeClass},
+		{kinds(object.KindIngress), s.network.CheckIngress},
+		{withPods, func(w *request.Write) error { return workloads.CheckSize(w.Next, w.Before) }},
+		{kinds(object.KindEndpoints, object.KindEndpointSlice), func(w *request.Write) error { return s.network.CheckManualEndpoints(w.Next, w.Before) }},
+	}
+}
+
+// validations returns the steps that enforce the rules that depend on the writer or on other objects.
+func (s *Store) validations() []step {
+	return []step{
+		{anyKind, func(w *request.Write) error {
+			if w.Before != nil {
+				return nil
+			}
+			return lookup.CheckNamespace(s.state(), w.Key.Namespace, w.Set.Given)
+		}},
+		{anyKind, func(w *request.Write) error { return s.checkFormat(w.Next) }},
+		{kinds(object.KindService, object.KindAddressPool, object.KindEndpoints, object.KindEndpointSlice), s.network.CheckRanges},
+		{anyKind, s.access.CheckWriter},
+		{kinds(object.KindAddressPool), s.access.CheckProvider},
+		{kinds(object.KindNamespace), s.security.AdmitNamespace},
+		{kinds(object.KindEvent), s.access.CheckEventSubject},
+		{anyKind, policy(s.owners.CheckOwnersExist)},
+		{kinds(object.KindCustomResourceDefinition), s.extensions.EstablishDefinition},
+		{kinds(object.KindMutatingWebhookConfiguration, object.KindValidatingWebhookConfiguration), s.hooks.CheckMatchConditions},
+		{kinds(admissionpolicy.KindPolicy, admissionpolicy.KindBinding), s.access.AdmitPolicy},
+		{kinds(object.KindAPIService), s.extensions.CheckAPIGroup},
+		{func(k *object.Kind) bool { return object.IsCustom(k.Name) }, policy(s.extensions.CheckCustomVersion)},
+		{projects.ConcernsCopies, unlessFinalizing(s.projects.CheckCopy)},
+		{kinds(object.KindProjectPlacement), s.projects.AdmitPlacement},
+		{kinds(object.KindProjectNetwork, object.KindDockerNetwork), policy(s.projects.CheckSubnets)},
+		{kinds(object.KindProjectNetwork), policy(s.projects.CheckFixedAddresses)},
+		{kinds(object.KindPersistentVolumeClaim), policy(s.projects.CheckPlacedClaim)},
+		{withPods, unlessFinalizing(s.projects.CheckPlacedMounts)},
+		{withPods, unlessFinalizing(s.security.CheckPodSecurity)},
+		{kinds(object.KindPod), s.claims.CheckHeldClaims},
+		{kinds(object.KindPod), s.projects.CheckClosure},
+		{withPods, policy(s.workloads.CheckNamedNode)},
+		{kinds(object.KindPod), s.quotas.CheckResize},
+		{withPods, policy(func(w *request.Write) error { return s.network.CheckRouterHostPorts(w.Next, w.Before, w.Set.Given) })},
+		{kinds(object.KindPod, object.KindPersistentVolumeClaim), policy(func(w *request.Write) error { return s.quotas.CheckLimits(w.Next, w.Before, w.Set.Given) })},
+		{kinds(object.KindConfigMap, object.KindSecret), func(w *request.Write) error { return s.removal.CheckNotRevisionCopy(w.Before) }},
+		{kinds(object.KindPersistentVolumeClaim), func(w *request.Write) error { return s.claims.CheckGrowth(w.Next, w.Before) }},
+		{kinds(object.KindPersistentVolumeClaim), s.claims.CheckSoleUser},
+		{kinds(object.KindPersistentVolumeClaim, object.KindStatefulSet), policy(s.claims.CheckMirrored)},
+	}
+}
+
+// assignments returns the steps that fill in the values that only the cluster may choose.
+func (s *Store) assignments() []step {
+	return []step{
+		{kinds(object.KindNamespace), func(w *request.Write) error { markUsed(w.Next); return nil }},
+		{kinds(object.KindPod, object.KindNode, object.KindPersistentVolume), func(w *request.Write) error { return claims.KeepVolumeAnnotations(w.Next, w.Before) }},
+		{kinds(object.KindEndpoints, object.KindEndpointSlice), func(w *request.Write) error { return s.network.NotePodAddresses(w.Next) }},
+		{kinds(object.KindPod), s.workloads.ApplyPodAccount},
+		{kinds(object.KindSecret), s.secrets.Seal},
+		{kinds(object.KindService), func(w *request.Write) error { return s.addresses.Allocate(w.Next.(*corev1.Service)) }},
+		{kinds(object.KindRouter), policy(func(w *request.Write) error { return s.addresses.ReserveRouterAddress(w.Next.(*ingress.Router)) })},
+		{writable, func(w *request.Write) error {
+			if w.Tracked {
+				if scale := w.Kind.Scale; scale != nil && w.Old != nil && !reflect.DeepEqual(scale(w.Old), scale(w.Next)) {
+					ownership.RecordScaleTime(w.Stored, s.cfg.Now())
+				}
+				return nil
+			}
+			return s.trackFields(w)
+		}},
+	}
 }
 
 // runSteps runs all steps and returns the operation that stores the object.
-func (s *Store) runSteps(w *write) (*logv1.Op, error) {
-	w.kind = object.KindOf(w.next)
-	w.stored = w.next
-	phases := [][]step{mutations, validations, assignments}
-	if w.by.exempt(ruleMutations) {
+func (s *Store) runSteps(w *request.Write) (*logv1.Op, error) {
+	w.Kind = object.KindOf(w.Next)
+	w.Stored = w.Next
+	phases := s.phases
+	if w.By.Exempt(request.RuleMutations) {
 		phases[0] = nil
 	}
-	if w.saved != nil {
-		if err := s.reclaim(w); err != nil {
+	if w.Saved != nil {
+		if err := s.restores.Reclaim(w); err != nil {
 			return nil, err
 		}
 	}
 	for _, steps := range phases {
 		for _, step := range steps {
-			if !step.applies(w.kind) {
+			if !step.applies(w.Kind) {
 				continue
 			}
-			if err := step.run(s, w); err != nil {
+			if err := step.run(w); err != nil {
 				return nil, err
 			}
 		}
 	}
-	expect := versionOf(w.before)
-	if set, ok := w.stored.(*appsv1.StatefulSet); w.before != nil && object.Finalized(w.stored) && !(ok && apps.DeletesClaims(set)) {
+	expect := lookup.VersionOf(w.Before)
+	if set, ok := w.Stored.(*appsv1.StatefulSet); w.Before != nil && object.Finalized(w.Stored) && !(ok && apps.DeletesClaims(set)) {
 		// The garbage collector removes a StatefulSet together with its claims.
-		return object.Delete(w.before.Key, expect), nil //nolint:forbidigo // no finalizer is left
+		return object.Delete(w.Before.Key, expect), nil //nolint:forbidigo // no finalizer is left
 	}
-	op, err := object.Put(w.stored, expect)
+	op, err := object.Put(w.Stored, expect)
 	if err != nil {
 		return nil, err
 	}
@@ -165,9 +181,35 @@ func (s *Store) runSteps(w *write) (*logv1.Op, error) {
 	return op, s.checkCapacity(w, op)
 }
 
-func redirectRestart(_ *Store, w *write) error {
-	if w.old != nil {
-		object.RedirectRestart(w.old, w.next)
+func redirectRestart(w *request.Write) error {
+	if w.Old != nil {
+		object.RedirectRestart(w.Old, w.Next)
 	}
 	return nil
+}
+
+// checkFormat rejects an object of a kind that some node in the cluster does not know.
+func (s *Store) checkFormat(obj object.Object) error {
+	k := object.KindOf(obj)
+	if s.cfg.Format == nil || k.Since <= s.cfg.Format() {
+		return nil
+	}
+	return reject.Errorf(Refused,
+		"upgrade all nodes, wait a few seconds after the last node is ready, and try again (run \"skein get "+
+			"nodes -o wide\" to see their versions)",
+		"the kind %s in %s requires stored format %d, but the cluster is at format %d because a node is "+
+			"down or runs an older version; nothing was changed",
+		k.Name, object.KeyOf(obj), k.Since, s.cfg.Format())
+}
+
+// trackFields records the writer in the managedFields of the object to store. Values that are not
+// in w.Requested count as filled in by the cluster.
+func (s *Store) trackFields(w *request.Write) (err error) {
+	old := w.Old
+	if w.Before != w.Unsealed { // Secret values are compared in their stored form
+		if old, err = lookup.DecodeLive(w.Before); err != nil {
+			return err
+		}
+	}
+	return ownership.Record(w.Stored, old, w.Requested, w.By.Manager(w.Manifest != nil || w.Saved != nil, s.cfg.Now()))
 }

@@ -12,6 +12,8 @@ import (
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/manifest"
 	"github.com/skein-dev/skein/agent/object/podsecurity"
+	"github.com/skein-dev/skein/agent/store/internal/lookup"
+	"github.com/skein-dev/skein/agent/store/restores"
 	"github.com/skein-dev/skein/consensus/state"
 )
 
@@ -124,13 +126,13 @@ func TestOldPodSecurityLabelsOnlyWarn(t *testing.T) {
 				}
 				wantApply(t, s, admin, opsWith("enforce: "+level), "skein auth activate namespace/ops")
 				wantApply(t, s, admin, opsPod("a", tt.spec), tt.before)
-				if got := s.InactivePodSecurity(); len(got) != 1 || len(object.PoliciesOf(got[0])) > 0 {
+				if got := s.Activation().InactivePodSecurity(); len(got) != 1 || len(object.PoliciesOf(got[0])) > 0 {
 					t.Fatalf("InactivePodSecurity() = %v, want one namespace that grants nothing", got)
 				}
-				if _, err := s.ActivatePodSecurity(t.Context(), Writer{Can: editor(errors.New("denied"))}, opsKey); err == nil {
+				if _, err := s.Activation().ActivatePodSecurity(t.Context(), Writer{Can: editor(errors.New("denied"))}, opsKey); err == nil {
 					t.Error("an editor activated the label")
 				}
-				if result, err := s.ActivatePodSecurity(t.Context(), admin, opsKey); result.Action != "configured" || err != nil {
+				if result, err := s.Activation().ActivatePodSecurity(t.Context(), admin, opsKey); result.Action != "configured" || err != nil {
 					t.Fatalf("ActivatePodSecurity() = %q, %v", result.Action, err)
 				}
 				wantApply(t, s, admin, opsPod("b", tt.spec), tt.after)
@@ -139,7 +141,7 @@ func TestOldPodSecurityLabelsOnlyWarn(t *testing.T) {
 				restoreAll(t, s, restored)
 				wantApply(t, restored, admin, opsPod("c", tt.spec), tt.after)
 				row, _ := restored.state().Get(opsKey)
-				ns, _ := decodeNamespace(row)
+				ns, _ := lookup.DecodeNamespace(row)
 				if grants := object.PoliciesOf(ns); slices.Contains(grants, object.AnnotationHostPath) != (level == "privileged") {
 					t.Errorf("nodes get the policies %q", grants)
 				}
@@ -160,11 +162,11 @@ func restoreAll(t *testing.T, from, to *Store) {
 		}
 
 		saved = append(saved, item)
-		if IsPrerequisite(item) {
+		if restores.IsPrerequisite(item) {
 			prerequisites = append(prerequisites, item.Manifest)
 		}
 	}
-	if _, err := to.Restore(t.Context(), admin.From(FromRestore), saved, prerequisites, false); err != nil {
+	if _, err := to.Restores().Restore(t.Context(), admin.From(FromRestore), saved, prerequisites, false); err != nil {
 		t.Fatalf("restore: %v", err)
 	}
 }

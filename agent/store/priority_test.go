@@ -10,6 +10,7 @@ import (
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/manifest"
 	"github.com/skein-dev/skein/agent/object/printer"
+	"github.com/skein-dev/skein/agent/store/internal/lookup"
 	"github.com/skein-dev/skein/consensus/state"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
@@ -40,7 +41,7 @@ func TestListSystemPriorityClasses(t *testing.T) {
 
 func TestApplySystemPriorityClasses(t *testing.T) {
 	s := newStore()
-	listed, err := printer.Document(systemClasses(""), skeinv1.Format_FORMAT_YAML, true)
+	listed, err := printer.Document(lookup.SystemClasses(""), skeinv1.Format_FORMAT_YAML, true)
 	if err != nil {
 		t.Fatal(err)
 	}

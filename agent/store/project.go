@@ -9,6 +9,7 @@ import (
 	"github.com/skein-dev/skein/agent/auth/authz"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/manifest"
+	"github.com/skein-dev/skein/agent/store/internal/request"
 	"github.com/skein-dev/skein/consensus/state"
 	"github.com/skein-dev/skein/internal/project/hostpaths"
 )
@@ -24,7 +25,7 @@ const annotationUploaded = "compose.skein.dev/uploaded"
 func marksProjectOnly(by Writer, m *manifest.Manifest, row *state.Row) bool {
 	ns, ok := m.Object.(*corev1.Namespace)
 	if !ok || len(ns.Finalizers)+len(ns.OwnerReferences) > 0 ||
-		checkApply(by, row.Key, true) == nil || by.can(authz.Action("create", "apps", "deployments").In(ns.Name, "")) != nil {
+		request.CheckApply(by, row.Key, true) == nil || by.Check(authz.Action("create", "apps", "deployments").In(ns.Name, "")) != nil {
 		return false
 	}
 	old, err := object.Decode[corev1.Namespace](row)
@@ -49,9 +50,9 @@ func includes(all, some map[string]string) bool {
 
 // markProject sets the marker of m on the namespace. Unlike a merge, it removes no setting that an
 // administrator's manifest has set.
-func markProject(w *write, m *manifest.Manifest) error {
-	next := w.old.(*corev1.Namespace).DeepCopy()
-	w.next = next
+func markProject(w *request.Write, m *manifest.Manifest) error {
+	next := w.Old.(*corev1.Namespace).DeepCopy()
+	w.Next = next
 
 	annotations := maps.Clone(m.Object.GetAnnotations())
 	delete(annotations, annotationUploaded)
@@ -59,12 +60,12 @@ func markProject(w *write, m *manifest.Manifest) error {
 	for key, value := range annotations {
 		metav1.SetMetaDataAnnotation(&next.ObjectMeta, key, value)
 	}
-	if maps.Equal(next.Annotations, w.old.GetAnnotations()) {
+	if maps.Equal(next.Annotations, w.Old.GetAnnotations()) {
 		return nil
 	}
 
-	w.setNext(next, manifest.Configured)
-	_, _, err := m.Update(w.before) // validates the annotation's size
+	w.SetNext(next, manifest.Configured)
+	_, _, err := m.Update(w.Before) // validates the annotation's size
 	return err
 }
 

@@ -11,6 +11,7 @@ import (
 
 	"github.com/skein-dev/skein/agent/object/manifest"
 	"github.com/skein-dev/skein/agent/object/objecttest"
+	"github.com/skein-dev/skein/agent/store/internal/describe"
 )
 
 // The test files resemble the volumes, claims and classes that applications and cloud providers
@@ -46,7 +47,7 @@ func TestPublishedStorageManifests(t *testing.T) {
 			continue
 		}
 		for _, r := range done.Results {
-			fmt.Fprintf(&b, "%s/%s %s\n", singular(r.Key), r.Key.Name, r.Action)
+			fmt.Fprintf(&b, "%s/%s %s\n", describe.Singular(r.Key), r.Key.Name, r.Action)
 			for _, w := range r.Warnings {
 				fmt.Fprintf(&b, "  %s\n", w)
 			}

@@ -11,6 +11,7 @@ import (
 
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/storage"
+	"github.com/skein-dev/skein/agent/store/volumeops"
 )
 
 func TestOnlyAutomaticVolumesAreRestoredIntoImages(t *testing.T) {
@@ -48,8 +49,8 @@ func TestOnlyAutomaticVolumesAreRestoredIntoImages(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			restore := Restore{Namespace: DefaultNamespace, Node: "n1"}
-			got, err := s.RestoredDeviceSize(restore, RestoredVolume{Claim: "data", Manifest: saved.GetManifest()})
+			restore := volumeops.Restore{Namespace: DefaultNamespace, Node: "n1"}
+			got, err := s.Volumes().RestoredDeviceSize(restore, volumeops.RestoredVolume{Claim: "data", Manifest: saved.GetManifest()})
 			if err != nil || got != tt.want {
 				t.Errorf("got %d, %v; want %d", got, err, tt.want)
 			}
@@ -83,8 +84,8 @@ func TestChangingClassesDoNotTurnDirectoryIntoImage(t *testing.T) {
 			t.Fatal(err)
 		}
 
-		restore := Restore{Namespace: DefaultNamespace, Node: "n1", ChangesClasses: tt.changes}
-		got, err := s.RestoredDeviceSize(restore, RestoredVolume{Claim: "data", Manifest: saved.GetManifest()})
+		restore := volumeops.Restore{Namespace: DefaultNamespace, Node: "n1", ChangesClasses: tt.changes}
+		got, err := s.Volumes().RestoredDeviceSize(restore, volumeops.RestoredVolume{Claim: "data", Manifest: saved.GetManifest()})
 		if err != nil || got != tt.want {
 			t.Errorf("saved as %s, classes change: %t: got %d, %v; want %d", tt.saved, tt.changes, got, err, tt.want)
 		}

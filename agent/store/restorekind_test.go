@@ -10,6 +10,7 @@ import (
 
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/storage"
+	"github.com/skein-dev/skein/agent/store/volumeops"
 )
 
 // claimInClass returns the claim "data" of 1 GiB.
@@ -92,16 +93,16 @@ func TestKindOfRestoredVolume(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			restore := Restore{Namespace: DefaultNamespace, Node: "n2", Volumes: []RestoredVolume{{
+			restore := volumeops.Restore{Namespace: DefaultNamespace, Node: "n2", Volumes: []volumeops.RestoredVolume{{
 				Claim: "data", ID: "pvc-1", Bytes: files, Size: saved.GetSize(), Class: saved.GetStorageClass(), Manifest: saved.GetManifest(),
 			}}}
 
-			needs, err := s.RestoreNeeds(restore)
+			needs, err := s.Volumes().RestoreNeeds(restore)
 			if err != nil || needs.Images["data"] != space[tt.want] {
 				t.Errorf("RestoreNeeds() = %+v, %v; want %d bytes", needs, err, space[tt.want])
 			}
 
-			out, err := s.BindRestored(t.Context(), restore)
+			out, err := s.Volumes().BindRestored(t.Context(), restore)
 			if err != nil || out.Claims[0].Guessed {
 				t.Fatalf("BindRestored() = %+v, %v; want a claim that was not guessed", out, err)
 			}
@@ -118,8 +119,8 @@ func TestRestoreIgnoresUnknownVolumeKind(t *testing.T) {
 	t.Parallel()
 	for _, manifest := range []string{`{"volumeKind":"striped"}`, `{"volumeKind":7}`, `{"volumeKind":"automatic"`} {
 		s := newStore()
-		restored := RestoredVolume{Claim: "data", ID: "pvc-1", Size: "1Gi", Manifest: []byte(manifest)}
-		out, err := s.BindRestored(t.Context(), Restore{Namespace: DefaultNamespace, Node: "n2", Volumes: []RestoredVolume{restored}})
+		restored := volumeops.RestoredVolume{Claim: "data", ID: "pvc-1", Size: "1Gi", Manifest: []byte(manifest)}
+		out, err := s.Volumes().BindRestored(t.Context(), volumeops.Restore{Namespace: DefaultNamespace, Node: "n2", Volumes: []volumeops.RestoredVolume{restored}})
 		if err != nil || out.Claims[0].Mirrored {
 			t.Errorf("with the manifest %s, BindRestored() = %+v, %v; want a directory", manifest, out, err)
 		}
@@ -142,8 +143,8 @@ func TestDefaultClassDoesNotReserveRestoredAutomaticVolume(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	restored := RestoredVolume{Claim: "data", ID: "pvc-1", Size: saved.GetSize(), Class: saved.GetStorageClass(), Manifest: saved.GetManifest()}
-	if _, err := s.BindRestored(t.Context(), Restore{Namespace: DefaultNamespace, Node: "n2", Volumes: []RestoredVolume{restored}}); err != nil {
+	restored := volumeops.RestoredVolume{Claim: "data", ID: "pvc-1", Size: saved.GetSize(), Class: saved.GetStorageClass(), Manifest: saved.GetManifest()}
+	if _, err := s.Volumes().BindRestored(t.Context(), volumeops.Restore{Namespace: DefaultNamespace, Node: "n2", Volumes: []volumeops.RestoredVolume{restored}}); err != nil {
 		t.Fatal(err)
 	}
 	if got := storage.OwnershipOf(s.volume(t, "pvc-1")); !got.Thin || got.DeviceSize == 0 {

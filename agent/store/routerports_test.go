@@ -123,7 +123,7 @@ func TestRestoreKeepsPortOwners(t *testing.T) {
 		if tt.started {
 			startRouter(t, fresh)
 		}
-		if _, err := fresh.Restore(t.Context(), admin.From(FromRestore), saved, []manifest.Manifest{saved[0].Manifest}, false); err != nil {
+		if _, err := fresh.Restores().Restore(t.Context(), admin.From(FromRestore), saved, []manifest.Manifest{saved[0].Manifest}, false); err != nil {
 			t.Fatal(err)
 		}
 		for _, row := range fresh.state().List(object.KindService, "", "") {

@@ -4,7 +4,9 @@
 // into its own error format. The caller authorizes the request and routes writes to the leader. The
 // store checks the permissions that depend on the objects, through Writer.Can.
 //
-// All writes share one path, the method run in change.go.
+// All writes share one path, the method run in change.go. The rules are in the packages under
+// internal, one for each topic. pipeline.go and warnings.go list the order in which they apply, and
+// parts.go connects them.
 package store
 
 import (
@@ -53,9 +55,13 @@ type Store struct {
 	cfg         Config
 	authorizer  *authz.Authorizer
 	definitions *crd.Registry
-	serviceIPs  serviceIPs
-	eventRates  eventRates
-	capacity    capacity
+
+	parts
+	phases  phases
+	warners []warner
+
+	eventRates eventRates
+	capacity   capacity
 	// allocation is a lock. A request holds it from the time it reads which addresses, ports, names
 	// of kinds or shares of a quota are free until it has committed. A leader that loses leadership
 	// in between cannot commit.
@@ -67,31 +73,9 @@ func New(cfg Config) *Store {
 	s := &Store{cfg: cfg, capacity: capacity{limit: maxState}, allocation: make(chan struct{}, 1)}
 	s.authorizer = authz.New(s.state)
 	s.definitions = crd.NewRegistry(s.state)
+	s.connect()
 	return s
 }
-
-// A Result is the outcome of a request for one object.
-type Result struct {
-	Key        state.Key
-	UID        string // set for deletions
-	Action     string // a manifest action such as manifest.Created, or one of the constants below
-	Version    uint64
-	Generation int64
-	Settles    bool     // the change takes effect asynchronously
-	Diff       string   // set only if a diff was requested
-	Conflicts  []string // fields that other writers have set and that would be overwritten; set only with a diff
-	Warnings   []string // effects that the user may not intend
-	// Object is the resulting object, also in a dry run. Secret values are unencrypted.
-	Object object.Object
-	Gone   bool // the row was removed, and Object is its last state
-}
-
-// Values of Result.Action, in addition to those in package manifest.
-const (
-	Follows = "follows" // the object uses a ConfigMap or Secret that changed
-	Pruned  = "pruned"  // the object is no longer in any manifest
-	Deleted = "deleted"
-)
 
 func (s *Store) state() *state.Store { return s.cfg.Log.Store() }
 
@@ -99,3 +83,12 @@ func settles(kind string) bool {
 	k, _ := object.KindNamed(kind)
 	return k.Awaits == object.Yes
 }
+
+// Definitions returns the registry of custom kinds.
+func (s *Store) Definitions() *crd.Registry { return s.definitions }
+
+// DefaultNamespace is the namespace that always exists.
+const DefaultNamespace = "default"
+
+// Authorizer returns an authorizer for the store's roles and bindings.
+func (s *Store) Authorizer() *authz.Authorizer { return s.authorizer }

@@ -30,6 +30,12 @@ func newStore() *Store {
 	return New(Config{Log: fakeLog{state.New()}, Now: time.Now, UID: func() string { return "u" }})
 }
 
+// configure changes the configuration of a store that is not in use.
+func (s *Store) configure(change func(*Config)) {
+	change(&s.cfg)
+	s.connect()
+}
+
 var (
 	admin  = Writer{Can: Unrestricted}
 	webKey = state.Key{Kind: object.KindDeployment, Namespace: DefaultNamespace, Name: "web"}

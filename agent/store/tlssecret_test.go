@@ -28,7 +28,7 @@ func selfSigned(t *testing.T) (cert, key string) {
 func TestMismatchedKeyIsRejected(t *testing.T) {
 	t.Parallel()
 	s := newStore()
-	s.cfg.Sealer = objecttest.Sealer{}
+	s.configure(func(cfg *Config) { cfg.Sealer = objecttest.Sealer{} })
 	cert, key := selfSigned(t)
 	_, other := selfSigned(t)
 	for _, step := range []struct {

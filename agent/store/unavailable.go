@@ -7,6 +7,8 @@ import (
 	"github.com/skein-dev/skein/agent/object/admissionregistration"
 	"github.com/skein-dev/skein/agent/object/crd"
 	"github.com/skein-dev/skein/agent/object/manifest"
+	"github.com/skein-dev/skein/agent/store/internal/describe"
+	"github.com/skein-dev/skein/agent/store/internal/request"
 	"github.com/skein-dev/skein/consensus/state"
 )
 
@@ -52,7 +54,7 @@ func skipManifests(all []manifest.Manifest, reason func(*manifest.Manifest) stri
 		if why := reason(&all[i]); why == "" {
 			kept = append(kept, all[i])
 		} else {
-			skipped = append(skipped, describeKey(all[i].Key())+" was skipped: "+why)
+			skipped = append(skipped, describe.Key(all[i].Key())+" was skipped: "+why)
 		}
 	}
 	return kept, skipped
@@ -60,7 +62,7 @@ func skipManifests(all []manifest.Manifest, reason func(*manifest.Manifest) stri
 
 // unavailable returns why an object of a built-in kind cannot be written, or "".
 func (s *Store) unavailable(by Writer, m *manifest.Manifest) string {
-	if m.Kind.Writer == object.RoleAdmin && checkApply(by, m.Key(), false) != nil {
+	if m.Kind.Writer == object.RoleAdmin && request.CheckApply(by, m.Key(), false) != nil {
 		return whyNotAdmin
 	}
 	return ""
@@ -71,10 +73,10 @@ func (s *Store) untypedUnavailable(by Writer, m *manifest.Manifest) (why string)
 	custom := object.IsCustom(m.Kind.Name)
 	switch {
 	case custom && s.definitions.Current().Named(m.Kind.Name) == nil: // the same manifest defines the kind
-		if checkApply(by, state.Key{Kind: object.KindCustomResourceDefinition, Name: m.Kind.Name}, false) != nil {
+		if request.CheckApply(by, state.Key{Kind: object.KindCustomResourceDefinition, Name: m.Kind.Name}, false) != nil {
 			why = "creating its CustomResourceDefinition requires the admin role"
 		}
-	case !m.Kind.Namespaced && checkApply(by, m.Key(), false) != nil && checkApply(by, m.Key(), true) != nil:
+	case !m.Kind.Namespaced && request.CheckApply(by, m.Key(), false) != nil && request.CheckApply(by, m.Key(), true) != nil:
 		why = whyNotAdmin
 	}
 	if why != "" && custom {

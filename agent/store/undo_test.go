@@ -10,6 +10,7 @@ import (
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/kind"
 	"github.com/skein-dev/skein/agent/object/ownership"
+	"github.com/skein-dev/skein/agent/store/internal/request"
 )
 
 // editAs changes the Deployment's container as one of skein's commands does.
@@ -55,7 +56,7 @@ func TestChangeOfSeveralKinds(t *testing.T) {
 		return live, nil
 	}
 
-	set := newChangeSet(Writer{Name: "ben", Can: Unrestricted}, Options{},
+	set := request.NewSet(Writer{Name: "ben", Can: Unrestricted}, Options{},
 		Change{Key: object.KeyOf(config), Edit: label}, Change{Key: object.KeyOf(o.get()), Edit: label})
 	o.must(o.s.run(t.Context(), set))
 

@@ -11,6 +11,7 @@ import (
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/storage"
 	"github.com/skein-dev/skein/agent/object/storage/backup"
+	"github.com/skein-dev/skein/agent/store/volumeops"
 )
 
 func TestRecreatedClaimOfAnotherClusterIsPaused(t *testing.T) {
@@ -30,7 +31,7 @@ func TestRecreatedClaimOfAnotherClusterIsPaused(t *testing.T) {
 		put(t, s, other, 0)
 		put(t, s, otherVolume, 0)
 		members := []*object.BackupMember{{Claim: other, Volume: otherVolume}}
-		_, err := s.RecordBackup(t.Context(), members, func(_ int, status *backup.Status) []backup.Event {
+		_, err := s.Volumes().RecordBackup(t.Context(), members, func(_ int, status *backup.Status) []backup.Event {
 			status.ID = "2026-12-20T030000Z"
 			return nil
 		})
@@ -65,8 +66,8 @@ func TestRecreatedClaimOfAnotherClusterIsPaused(t *testing.T) {
 				t.Fatal(err)
 			}
 
-			restored := RestoredVolume{Claim: "data", ID: "pvc-1", Size: "1Gi", Manifest: src.GetManifest()}
-			out, err := s.BindRestored(t.Context(), Restore{Namespace: DefaultNamespace, Node: "n1", Cluster: "this", Volumes: []RestoredVolume{restored}})
+			restored := volumeops.RestoredVolume{Claim: "data", ID: "pvc-1", Size: "1Gi", Manifest: src.GetManifest()}
+			out, err := s.Volumes().BindRestored(t.Context(), volumeops.Restore{Namespace: DefaultNamespace, Node: "n1", Cluster: "this", Volumes: []volumeops.RestoredVolume{restored}})
 			if err != nil {
 				t.Fatal(err)
 			}

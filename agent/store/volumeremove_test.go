@@ -52,21 +52,21 @@ func TestRemoveVolume(t *testing.T) {
 	placed.Spec.NodeName = "n1"
 	put(t, s, placed, row.Version)
 	var storeErr *Error
-	if _, err := s.RemoveVolume(t.Context(), admin, DefaultNamespace, "data", false); !errors.As(err, &storeErr) || !strings.Contains(storeErr.Message, "in use by pod/db") {
+	if _, err := s.Volumes().RemoveVolume(t.Context(), admin, DefaultNamespace, "data", false); !errors.As(err, &storeErr) || !strings.Contains(storeErr.Message, "in use by pod/db") {
 		t.Fatalf("RemoveVolume() of a claim in use = %v, want an error that names pod/db", err)
 	}
 	kind, _ := object.Lookup("pod")
 	if _, err := s.deleteNamed(t.Context(), kind, DefaultNamespace, "db", 0); err != nil {
 		t.Fatal(err)
 	}
-	got, err := s.RemoveVolume(t.Context(), admin, DefaultNamespace, "data", false)
+	got, err := s.Volumes().RemoveVolume(t.Context(), admin, DefaultNamespace, "data", false)
 	if err != nil || got.Volume != first.Name || got.Until.Sub(s.cfg.Now()) < storage.KeepDeleted-time.Hour {
 		t.Fatalf("RemoveVolume() = %+v, %v; want the first volume, retained for the default period", got, err)
 	}
 	if v := read(first); !storage.Discarded(v) || v.DeletionTimestamp != nil {
 		t.Errorf("volume annotations = %v, want discarded but not deleted", v.Annotations)
 	}
-	if _, err := s.RemoveVolume(t.Context(), admin, DefaultNamespace, "data", false); !errors.As(err, &storeErr) || storeErr.Reason != NotFound {
+	if _, err := s.Volumes().RemoveVolume(t.Context(), admin, DefaultNamespace, "data", false); !errors.As(err, &storeErr) || storeErr.Reason != NotFound {
 		t.Errorf("second remove: got %v, want NotFound", err)
 	}
 
@@ -74,7 +74,7 @@ func TestRemoveVolume(t *testing.T) {
 	if _, err := s.create(t.Context(), admin, manifests(t, pod)); err != nil { // unscheduled, so it does not block removal
 		t.Fatal(err)
 	}
-	if got, err = s.RemoveVolume(t.Context(), admin, DefaultNamespace, "data", true); err != nil || got.Volume != second.Name || !got.Until.IsZero() {
+	if got, err = s.Volumes().RemoveVolume(t.Context(), admin, DefaultNamespace, "data", true); err != nil || got.Volume != second.Name || !got.Until.IsZero() {
 		t.Fatalf("RemoveVolume() with now = %+v, %v; want the second volume, not retained", got, err)
 	}
 	for _, key := range []state.Key{first, second} {

@@ -9,6 +9,7 @@ import (
 
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/storage"
+	"github.com/skein-dev/skein/agent/store/volumeops"
 )
 
 func TestRestoreKeepsVolumesMirrored(t *testing.T) {
@@ -37,7 +38,7 @@ func TestRestoreKeepsVolumesMirrored(t *testing.T) {
 			if tt.old != nil || tt.claimClass != "" {
 				put(t, s, claim, 0)
 			}
-			out, err := s.BindRestored(t.Context(), Restore{Namespace: DefaultNamespace, Node: "n2", Volumes: []RestoredVolume{{Claim: "data", ID: "pvc-1", Size: "1Gi", Class: tt.backupClass}}})
+			out, err := s.Volumes().BindRestored(t.Context(), volumeops.Restore{Namespace: DefaultNamespace, Node: "n2", Volumes: []volumeops.RestoredVolume{{Claim: "data", ID: "pvc-1", Size: "1Gi", Class: tt.backupClass}}})
 			if err != nil {
 				t.Fatal(err)
 			}

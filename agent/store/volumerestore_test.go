@@ -14,6 +14,7 @@ import (
 
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/storage"
+	"github.com/skein-dev/skein/agent/store/volumeops"
 	"github.com/skein-dev/skein/consensus/state"
 	logv1 "github.com/skein-dev/skein/proto/log/v1"
 )
@@ -29,8 +30,8 @@ func TestBindRestored(t *testing.T) {
 		}
 		return claim
 	}
-	restore := Restore{Namespace: DefaultNamespace, Node: "n2", Volumes: []RestoredVolume{{Claim: "data", ID: "pvc-1", Size: "1Gi"}}}
-	out, err := s.BindRestored(t.Context(), restore)
+	restore := volumeops.Restore{Namespace: DefaultNamespace, Node: "n2", Volumes: []volumeops.RestoredVolume{{Claim: "data", ID: "pvc-1", Size: "1Gi"}}}
+	out, err := s.Volumes().BindRestored(t.Context(), restore)
 	if err != nil || !out.Claims[0].Created || out.Claims[0].Old != "" || getClaim().Spec.VolumeName != "pvc-1" || getClaim().Status.Phase != corev1.ClaimBound {
 		t.Fatalf("BindRestored() = %+v, %v with claim %+v; want a new claim that is bound to pvc-1", out, err, getClaim())
 	}
@@ -48,10 +49,10 @@ func TestBindRestored(t *testing.T) {
 	wantRejected := func(hint string) {
 		t.Helper()
 		var storeErr *Error
-		if _, err := s.BindRestored(t.Context(), restore); !errors.As(err, &storeErr) || !strings.Contains(storeErr.Message, "pod/db") || !strings.Contains(storeErr.Hint, hint) {
+		if _, err := s.Volumes().BindRestored(t.Context(), restore); !errors.As(err, &storeErr) || !strings.Contains(storeErr.Message, "pod/db") || !strings.Contains(storeErr.Hint, hint) {
 			t.Errorf("BindRestored() with a running Pod = %v, want an error that names pod/db, with a hint", err)
 		}
-		if _, err := s.CheckRestore(restore); !errors.As(err, &storeErr) {
+		if _, err := s.Volumes().CheckRestore(restore); !errors.As(err, &storeErr) {
 			t.Errorf("CheckRestore: got %v, want an *Error", err)
 		}
 	}
@@ -62,7 +63,7 @@ func TestBindRestored(t *testing.T) {
 	pod.OwnerReferences = []metav1.OwnerReference{{Kind: object.KindRevision, Name: "db-1", Controller: &controls}}
 	row, _ = s.state().Get(object.KeyOf(pod))
 	put(t, s, pod, row.Version)
-	out, err = s.BindRestored(t.Context(), restore)
+	out, err = s.Volumes().BindRestored(t.Context(), restore)
 	if err != nil || out.Claims[0].Created || out.Claims[0].Old != "pvc-1" || !slices.Equal(out.Pods, []string{"db"}) || getClaim().Spec.VolumeName != "pvc-2" {
 		t.Errorf("BindRestored() with Replace = %+v, %v; want pvc-1 replaced by pvc-2 and pod db restarted", out, err)
 	}
@@ -78,7 +79,7 @@ func TestBindRestored(t *testing.T) {
 	row, _ = s.state().Get(object.KeyOf(old))
 	storage.ReleaseVolume(old, s.cfg.Now().Add(storage.KeepDeleted)) // as the leader does
 	put(t, s, old, row.Version)
-	if _, err := s.RemoveVolume(t.Context(), admin, DefaultNamespace, "data", false); err != nil {
+	if _, err := s.Volumes().RemoveVolume(t.Context(), admin, DefaultNamespace, "data", false); err != nil {
 		t.Fatal(err)
 	}
 	for _, name := range []string{"pvc-1", "pvc-2"} {
@@ -120,7 +121,7 @@ func TestBindRestoredRecreatesClaim(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			s := newStore()
 			put(t, s, &storagev1.StorageClass{ObjectMeta: metav1.ObjectMeta{Name: class, UID: "c"}, ReclaimPolicy: &retain}, 0)
-			out, err := s.BindRestored(t.Context(), Restore{Namespace: DefaultNamespace, Node: "n2", Volumes: []RestoredVolume{{Claim: "new", ID: "pvc-1", Size: "3Gi", Class: class, Manifest: tt.manifest}}})
+			out, err := s.Volumes().BindRestored(t.Context(), volumeops.Restore{Namespace: DefaultNamespace, Node: "n2", Volumes: []volumeops.RestoredVolume{{Claim: "new", ID: "pvc-1", Size: "3Gi", Class: class, Manifest: tt.manifest}}})
 			if err != nil || !out.Claims[0].Created || out.Claims[0].Guessed != tt.guessed {
 				t.Fatalf("BindRestored() = %+v, %v; want a new claim with Guessed = %t", out, err, tt.guessed)
 			}
@@ -150,7 +151,7 @@ func TestBindRestoredMissingOldVolume(t *testing.T) {
 	claim.Spec.VolumeName = "pvc-elsewhere"
 	claim.Status.Phase = corev1.ClaimPending
 	put(t, s, claim, 0)
-	out, err := s.BindRestored(t.Context(), Restore{Namespace: DefaultNamespace, Node: "n2", Volumes: []RestoredVolume{{Claim: "data", ID: "pvc-1", Size: "1Gi"}}})
+	out, err := s.Volumes().BindRestored(t.Context(), volumeops.Restore{Namespace: DefaultNamespace, Node: "n2", Volumes: []volumeops.RestoredVolume{{Claim: "data", ID: "pvc-1", Size: "1Gi"}}})
 	if err != nil || out.Claims[0].Created || out.Claims[0].Old != "" {
 		t.Errorf("BindRestored() = %+v, %v; want no old volume", out, err)
 	}
@@ -184,12 +185,12 @@ func TestBindRestoredRejectsManualVolume(t *testing.T) {
 	claim := &corev1.PersistentVolumeClaim{ObjectMeta: metav1.ObjectMeta{Namespace: DefaultNamespace, Name: "data", UID: "c"}}
 	claim.Spec.VolumeName = "hp"
 	put(t, s, claim, 0)
-	restore := Restore{Namespace: DefaultNamespace, Node: "n2", Replace: true, Volumes: []RestoredVolume{{Claim: "data", ID: "pvc-1", Size: "1Gi"}}}
+	restore := volumeops.Restore{Namespace: DefaultNamespace, Node: "n2", Replace: true, Volumes: []volumeops.RestoredVolume{{Claim: "data", ID: "pvc-1", Size: "1Gi"}}}
 	var storeErr *Error
-	if _, err := s.CheckRestore(restore); !errors.As(err, &storeErr) || !strings.Contains(storeErr.Message, "created manually") {
+	if _, err := s.Volumes().CheckRestore(restore); !errors.As(err, &storeErr) || !strings.Contains(storeErr.Message, "created manually") {
 		t.Errorf("CheckRestore: got %v, want an *Error", err)
 	}
-	if _, err := s.BindRestored(t.Context(), restore); !errors.As(err, &storeErr) {
+	if _, err := s.Volumes().BindRestored(t.Context(), restore); !errors.As(err, &storeErr) {
 		t.Errorf("BindRestored: got %v, want an *Error", err)
 	}
 }

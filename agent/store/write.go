@@ -5,6 +5,10 @@ import (
 
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/manifest"
+	"github.com/skein-dev/skein/agent/store/internal/describe"
+	"github.com/skein-dev/skein/agent/store/internal/lookup"
+	"github.com/skein-dev/skein/agent/store/internal/reject"
+	"github.com/skein-dev/skein/agent/store/internal/request"
 	"github.com/skein-dev/skein/consensus/state"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
@@ -33,11 +37,11 @@ type WriteRequest struct {
 func (s *Store) Write(ctx context.Context, by Writer, req WriteRequest) (Result, error) {
 	kind := object.KindOf(req.Object)
 	switch {
-	case kind == nil || kind.Fields == nil && kind.Name != object.KindEvent && !isExtension(kind.Name):
-		return Result{}, errorf(MethodNotAllowed, "", "only the cluster writes objects of this kind")
+	case kind == nil || kind.Fields == nil && kind.Name != object.KindEvent && !request.IsExtension(kind.Name):
+		return Result{}, reject.Errorf(MethodNotAllowed, "", "only the cluster writes objects of this kind")
 	case req.Expect == 0 && kind.Name == object.KindNode:
 		msg, hint := object.RefusedKind(kind.Name)
-		return Result{}, errorf(MethodNotAllowed, hint, "%s", msg)
+		return Result{}, reject.Errorf(MethodNotAllowed, hint, "%s", msg)
 	case kind.Name == object.KindEvent:
 		if err := s.eventRates.admit(by.Name, s.cfg.Now()); err != nil {
 			return Result{}, err
@@ -50,34 +54,34 @@ func (s *Store) Write(ctx context.Context, by Writer, req WriteRequest) (Result,
 	}
 	return s.Change(ctx, by, Options{DryRun: req.DryRun}, Change{
 		Key: key, Expect: req.Expect, Subresource: podSubresource,
-		draft: func(_ context.Context, w *write) error {
+		Draft: func(_ context.Context, w *request.Write) error {
 			switch {
-			case req.Expect == 0 && (w.before != nil || isSystemClass(key)):
-				return errorf(AlreadyExists, "", "%s already exists", describeKey(key))
+			case req.Expect == 0 && (w.Before != nil || lookup.IsSystemClass(key)):
+				return reject.Errorf(AlreadyExists, "", "%s already exists", describe.Key(key))
 			case req.Expect == 0:
-				if err := s.checkNamespace(key.Namespace, nil); err != nil {
+				if err := lookup.CheckNamespace(s.state(), key.Namespace, nil); err != nil {
 					return err
 				}
-			case w.before == nil:
-				return NotFoundError(*kind, key.Namespace, key.Name)
+			case w.Before == nil:
+				return reject.NotFoundError(*kind, key.Namespace, key.Name)
 			}
-			w.tracked = true
-			return w.rules.replace(w, req.Object, req.Subresource)
+			w.Tracked = true
+			return w.Rules.Replace(w, req.Object, req.Subresource)
 		},
-		Also: s.reportMissingAccount,
+		Also: s.workloads.ReportMissingAccount,
 	})
 }
 
 // Patch patches one object. version selects one of the versions of a custom kind. Patch also
 // returns results for the Deployments that roll out because they use the object.
 func (s *Store) Patch(ctx context.Context, by Writer, opt Options, key state.Key, version string, req *skeinv1.PatchRequest) (Result, []Result, error) {
-	set := newChangeSet(by, opt, Change{
+	set := request.NewSet(by, opt, Change{
 		Key: key, Expect: req.GetExpectVersion(), MustExist: true,
-		draft: func(ctx context.Context, w *write) error { return w.rules.patch(ctx, w, version, req) },
+		Draft: func(ctx context.Context, w *request.Write) error { return w.Rules.Patch(ctx, w, version, req) },
 	})
 	if err := s.run(ctx, set); err != nil {
 		return Result{}, nil, err
 	}
-	followers, err := s.followers(set)
-	return set.writes[0].result, followers, err
+	followers, err := s.workloads.Followers(set)
+	return set.Writes[0].Result, followers, err
 }

@@ -26,6 +26,7 @@ import (
 	"github.com/skein-dev/skein/agent/object/core"
 	"github.com/skein-dev/skein/agent/object/manifest"
 	"github.com/skein-dev/skein/agent/object/objecttest"
+	"github.com/skein-dev/skein/agent/store/internal/addresses"
 	"github.com/skein-dev/skein/consensus/state"
 	logv1 "github.com/skein-dev/skein/proto/log/v1"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
@@ -351,10 +352,10 @@ func TestPortsWithSameNumberSurviveKubectlApply(t *testing.T) {
   "spec":{"containers":[{"name":"c","image":"i","ports":[` + strings.ReplaceAll(step.ports, "PORT", "containerPort") + `]}]}}}}`)
 		var inService, inContainer []string
 		for _, p := range service.(*corev1.Service).Spec.Ports {
-			inService = append(inService, portKey(p.Port, p.Protocol))
+			inService = append(inService, addresses.PortKey(p.Port, p.Protocol))
 		}
 		for _, p := range d.(*appsv1.Deployment).Spec.Template.Spec.Containers[0].Ports {
-			inContainer = append(inContainer, portKey(p.ContainerPort, p.Protocol))
+			inContainer = append(inContainer, addresses.PortKey(p.ContainerPort, p.Protocol))
 		}
 		if strings.Join(inService, " ") != step.want || strings.Join(inContainer, " ") != step.want {
 			t.Errorf("got ports %s in the Service and %s in the container, want %s", inService, inContainer, step.want)

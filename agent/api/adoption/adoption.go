@@ -59,7 +59,7 @@ func (h *handler) AdoptVolume(ctx context.Context, req *skeinv1.AdoptVolumeReque
 	plan.Claim = req.GetClaim()
 	plan.Running = registry.Runs(plan.Namespace).Digests()
 
-	result, err := h.Store.AdoptVolume(ctx, plan)
+	result, err := h.Store.Volumes().AdoptVolume(ctx, plan)
 	if err != nil {
 		return nil, err
 	}

@@ -27,7 +27,7 @@ import (
 	"github.com/skein-dev/skein/agent/object/podsecurity"
 	"github.com/skein-dev/skein/agent/object/rbac"
 	"github.com/skein-dev/skein/agent/object/storage"
-	"github.com/skein-dev/skein/agent/store"
+	"github.com/skein-dev/skein/agent/store/previews"
 	"github.com/skein-dev/skein/consensus/state"
 )
 
@@ -74,7 +74,7 @@ func (r *restore) isolateCopy(ctx context.Context) error {
 	if !r.isCopy() {
 		return nil
 	}
-	return r.Store.IsolateCopy(ctx, store.RestoredCopy{
+	return r.Store.Previews().IsolateCopy(ctx, previews.RestoredCopy{
 		Namespace: r.req.GetInto(), Source: r.req.GetNamespace(), AllowEgress: r.req.GetAllowEgress(),
 		Created: r.created[state.Key{Kind: object.KindNamespace, Name: r.req.GetInto()}], DryRun: r.dryRun,
 	})

@@ -39,7 +39,7 @@ func (h *handler) ForgetClusterBackup(ctx context.Context, req *skeinv1.ForgetCl
 	}
 
 	for batch := range slices.Chunk(members, batchObjects) {
-		_, err := h.Store.RecordBackup(ctx, batch, func(_ int, status *backup.Status) []backup.Event {
+		_, err := h.Store.Volumes().RecordBackup(ctx, batch, func(_ int, status *backup.Status) []backup.Event {
 			forgetIn(status, id)
 			return nil
 		})

@@ -112,7 +112,7 @@ func (r *restore) recordOrigin(ctx context.Context) error {
 func (s *Server) setLastBackup(ctx context.Context, b storedBackup, members []*object.BackupMember) error {
 	at := b.started.UTC().Truncate(time.Second)
 	for batch := range slices.Chunk(members, batchObjects) {
-		_, err := s.Store.RecordBackup(ctx, batch, func(i int, status *backup.Status) []backup.Event {
+		_, err := s.Store.Volumes().RecordBackup(ctx, batch, func(i int, status *backup.Status) []backup.Event {
 			if !status.ClusterAt.After(at) || status.ClusterAt.After(s.Cfg.Now()) { // a slower backup may finish later
 				b.recordIn(status, batch[i], at)
 			}

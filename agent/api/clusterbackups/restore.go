@@ -17,7 +17,7 @@ import (
 	"github.com/skein-dev/skein/agent/object/manifest"
 	"github.com/skein-dev/skein/agent/object/storage"
 	"github.com/skein-dev/skein/agent/object/storage/backup"
-	"github.com/skein-dev/skein/agent/store"
+	"github.com/skein-dev/skein/agent/store/volumeops"
 	"github.com/skein-dev/skein/consensus/state"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 	"github.com/skein-dev/skein/proto/skein/v1/skeinv1connect"
@@ -294,11 +294,11 @@ func (r *restore) classifyGroups() error {
 
 // checkReplaceable checks that a group's data can be replaced, before anything is changed.
 func (r *restore) checkReplaceable(g *skeinv1.RestoreGroup) error {
-	want := store.Restore{Namespace: g.GetNamespace(), Replace: true}
+	want := volumeops.Restore{Namespace: g.GetNamespace(), Replace: true}
 	for _, name := range g.GetClaims() {
-		want.Volumes = append(want.Volumes, store.RestoredVolume{Claim: name})
+		want.Volumes = append(want.Volumes, volumeops.RestoredVolume{Claim: name})
 	}
-	_, err := r.Store.CheckRestore(want)
+	_, err := r.Store.Volumes().CheckRestore(want)
 	return err
 }
 
@@ -503,7 +503,7 @@ func (r *restore) write(ctx context.Context, saved []*manifest.Saved) error {
 		r.out.Applied = append(r.out.Applied, &skeinv1.Applied{Object: backend.RefOf(s.Key()), Action: action, Awaitable: becomesReady(s)})
 
 		if action == manifest.Unchanged || action == actionKept {
-			warnings, err := r.Store.RestoreKept(ctx, r.Writer(ctx), s, r.dryRun)
+			warnings, err := r.Store.Previews().RestoreKept(ctx, r.Writer(ctx), s, r.dryRun)
 			if err != nil {
 				return err
 			}

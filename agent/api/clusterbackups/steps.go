@@ -112,7 +112,7 @@ func (r *restore) start(ctx context.Context, steps []step, everything []*manifes
 		}
 		return nil
 	}
-	if err := r.Store.RestoreOwners(ctx, everything); err != nil {
+	if err := r.Store.Restores().RestoreOwners(ctx, everything); err != nil {
 		return err
 	}
 	if err := r.recordOrigin(ctx); err != nil {

@@ -10,6 +10,7 @@ import (
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/manifest"
 	"github.com/skein-dev/skein/agent/store"
+	"github.com/skein-dev/skein/agent/store/restores"
 	"github.com/skein-dev/skein/consensus/state"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
@@ -67,7 +68,7 @@ func (r *restore) writeSnapshot(ctx context.Context, saved []*manifest.Saved) ([
 	results, err := r.commit(ctx, saved)
 	switch {
 	case err == nil:
-		return results, r.Store.RestoreOwners(ctx, saved)
+		return results, r.Store.Restores().RestoreOwners(ctx, saved)
 	case len(results) > 0:
 		return nil, fmt.Errorf("failed after restoring %d of %d objects: %w", len(results), len(saved), err)
 	}
@@ -123,7 +124,7 @@ func (list objects) restorable() ([]*manifest.Saved, error) {
 func (r *restore) commit(ctx context.Context, saved []*manifest.Saved) (results []store.Result, _ error) {
 	var prerequisites []manifest.Manifest
 	for _, s := range saved {
-		if store.IsPrerequisite(s) {
+		if restores.IsPrerequisite(s) {
 			prerequisites = append(prerequisites, s.Manifest)
 		}
 	}
@@ -133,7 +134,7 @@ func (r *restore) commit(ctx context.Context, saved []*manifest.Saved) (results 
 	}
 	for len(saved) > 0 {
 		n := nextBatch(saved)
-		done, err := r.Store.Restore(ctx, by, saved[:n], prerequisites, r.dryRun)
+		done, err := r.Store.Restores().Restore(ctx, by, saved[:n], prerequisites, r.dryRun)
 		if err != nil {
 			return results, err
 		}

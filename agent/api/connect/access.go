@@ -123,18 +123,18 @@ func (c *ClusterHandler) ActivateBindings(ctx context.Context, req *skeinv1.Acti
 				out.Inactive = append(out.Inactive, &skeinv1.InactiveBinding{Binding: backend.RefOf(b.Key), Grants: b.Grants()})
 			}
 		}
-		for _, ns := range c.Store.InactivePodSecurity() {
+		for _, ns := range c.Store.Activation().InactivePodSecurity() {
 			if req.GetAll() {
 				keys = append(keys, object.KeyOf(ns))
 				continue
 			}
 			effect := podsecurity.Effect(ns)
-			if pods := c.Store.ViolatingPods(ns); pods != "" {
+			if pods := c.Store.Activation().ViolatingPods(ns); pods != "" {
 				effect += ", such as " + pods
 			}
 			out.Inactive = append(out.Inactive, &skeinv1.InactiveBinding{Binding: backend.RefOf(object.KeyOf(ns)), Grants: effect})
 		}
-		for _, key := range c.Store.InactivePolicies() {
+		for _, key := range c.Store.Activation().InactivePolicies() {
 			if req.GetAll() {
 				keys = append(keys, key)
 			} else {
@@ -143,12 +143,12 @@ func (c *ClusterHandler) ActivateBindings(ctx context.Context, req *skeinv1.Acti
 		}
 	}
 	for _, key := range keys {
-		activate := c.Store.ActivateBinding
+		activate := c.Store.Activation().ActivateBinding
 		switch key.Kind {
 		case object.KindNamespace:
-			activate = c.Store.ActivatePodSecurity
+			activate = c.Store.Activation().ActivatePodSecurity
 		case admissionpolicy.KindPolicy, admissionpolicy.KindBinding:
-			activate = c.Store.ActivatePolicy
+			activate = c.Store.Activation().ActivatePolicy
 		}
 		result, err := activate(ctx, c.Writer(ctx), key)
 		c.AuditResult(ctx, authz.OnKey("activate", key), err)

@@ -25,14 +25,14 @@ func (dg *Diagnoser) bindingNotes() (notes []string) {
 	if more := len(inactive) - maxListedBindings; more > 0 {
 		notes = append(notes, fmt.Sprintf(`%d more bindings are inactive (see "skein auth activate")`, more))
 	}
-	namespaces := dg.Store.InactivePodSecurity()
+	namespaces := dg.Store.Activation().InactivePodSecurity()
 	for _, ns := range namespaces[:min(len(namespaces), maxListedBindings)] {
 		notes = append(notes, fmt.Sprintf("the Pod Security label of namespace/%s is inactive; to %s, run: skein auth activate namespace/%[1]s", ns.Name, podsecurity.Effect(ns)))
 	}
 	if more := len(namespaces) - maxListedBindings; more > 0 {
 		notes = append(notes, fmt.Sprintf(`%d more Pod Security labels are inactive (see "skein auth activate")`, more))
 	}
-	policies := dg.Store.InactivePolicies()
+	policies := dg.Store.Activation().InactivePolicies()
 	for _, key := range policies[:min(len(policies), maxListedBindings)] {
 		notes = append(notes, fmt.Sprintf("validatingadmissionpolicy/%s is inactive and only warns; to enforce it, run: %s", key.Name, admissionpolicy.ActivateCommand(key.Name)))
 	}

@@ -20,7 +20,7 @@ func (dg *Diagnoser) rankedUnknownVolumes() []unknownVolume {
 	var current, superseded []unknownVolume
 	volumes := dg.UnknownVolumes()
 	for _, v := range volumes {
-		if dg.Store.IsSuperseded(v, volumes) {
+		if dg.Store.Volumes().IsSuperseded(v, volumes) {
 			superseded = append(superseded, unknownVolume{UnknownVolume: v, superseded: true})
 		} else {
 			current = append(current, unknownVolume{UnknownVolume: v})

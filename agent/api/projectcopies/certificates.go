@@ -42,7 +42,7 @@ func (t *Term) recordHosts(ctx context.Context, record *cluster.ProjectCopy) err
 		return nil
 	}
 
-	return t.Store.UpdateCopy(ctx, record.Name, func(current *cluster.ProjectCopy) bool {
+	return t.Store.Previews().UpdateCopy(ctx, record.Name, func(current *cluster.ProjectCopy) bool {
 		current.Hosts = record.Hosts
 		return true
 	})

@@ -14,7 +14,7 @@ import (
 
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/cluster"
-	"github.com/skein-dev/skein/agent/store"
+	"github.com/skein-dev/skein/agent/store/volumeops"
 	"github.com/skein-dev/skein/consensus/state"
 )
 
@@ -127,7 +127,7 @@ func (t *Term) syncCopy(ctx context.Context, project string, now time.Time) (tim
 
 	row, exists := t.Cfg.Consensus.Store().Get(state.Key{Kind: object.KindNamespace, Name: project})
 	if exists && row.UID != record.NamespaceUID { // admission prevents this
-		return stepInterval, t.Store.ForgetCopy(ctx, record)
+		return stepInterval, t.Store.Previews().ForgetCopy(ctx, record)
 	}
 	if err := t.recordHosts(ctx, record); err != nil {
 		return 0, err
@@ -173,7 +173,7 @@ func (t *Term) countDown(ctx context.Context, record *cluster.ProjectCopy, left 
 	}
 
 	expired := false
-	err := t.Store.UpdateCopy(ctx, record.Name, func(current *cluster.ProjectCopy) bool {
+	err := t.Store.Previews().UpdateCopy(ctx, record.Name, func(current *cluster.ProjectCopy) bool {
 		expired = false
 		if current.Expiry == nil || current.Expiry.ID != record.Expiry.ID { // a user has just extended it
 			return false
@@ -211,12 +211,12 @@ func (t *Term) discardAbandoned(ctx context.Context, record *cluster.ProjectCopy
 		}
 
 		// This skips a volume that was bound after all.
-		restore := store.Restore{Namespace: record.Name, Node: pending.Node, Volumes: []store.RestoredVolume{{Claim: pending.Claim, ID: pending.ID}}}
-		if err := t.Store.DiscardRestored(ctx, restore); err != nil {
+		restore := volumeops.Restore{Namespace: record.Name, Node: pending.Node, Volumes: []volumeops.RestoredVolume{{Claim: pending.Claim, ID: pending.ID}}}
+		if err := t.Store.Volumes().DiscardRestored(ctx, restore); err != nil {
 			return err
 		}
 
-		err := t.Store.UpdateCopy(ctx, record.Name, func(current *cluster.ProjectCopy) bool {
+		err := t.Store.Previews().UpdateCopy(ctx, record.Name, func(current *cluster.ProjectCopy) bool {
 			current.Pending = slices.DeleteFunc(current.Pending, func(p cluster.PendingVolume) bool { return p.ID == pending.ID })
 			return true
 		})
@@ -232,14 +232,14 @@ func (t *Term) discardAbandoned(ctx context.Context, record *cluster.ProjectCopy
 // remove takes the next steps in removing a copy that has expired, or whose namespace a user has
 // deleted. Each step can be repeated, and the record goes last.
 func (t *Term) remove(ctx context.Context, record *cluster.ProjectCopy, clock *timers, now time.Time) error {
-	if done, err := t.Store.RemoveCopyObjects(ctx, record); err != nil || !done {
+	if done, err := t.Store.Previews().RemoveCopyObjects(ctx, record); err != nil || !done {
 		return err
 	}
 	if clock.emptied.IsZero() {
 		clock.emptied = now
 	}
 
-	if err := t.Store.RemoveCopyVolumes(ctx, record); err != nil {
+	if err := t.Store.Previews().RemoveCopyVolumes(ctx, record); err != nil {
 		return err
 	}
 
@@ -258,5 +258,5 @@ func (t *Term) remove(ctx context.Context, record *cluster.ProjectCopy, clock *t
 		return nil
 	}
 
-	return t.Store.ForgetCopy(ctx, record)
+	return t.Store.Previews().ForgetCopy(ctx, record)
 }

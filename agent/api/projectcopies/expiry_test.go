@@ -315,7 +315,7 @@ func TestKeptNamespaceOfRestoredProjectDoesNotExpire(t *testing.T) {
 	w.start(time.Hour)
 
 	for _, dryRun := range []bool{true, false} {
-		warnings, err := w.Backend.Store.RestoreKept(t.Context(), store.Cluster("n1"), ordinary, dryRun)
+		warnings, err := w.Backend.Store.Previews().RestoreKept(t.Context(), store.Cluster("n1"), ordinary, dryRun)
 		if err != nil || len(warnings) != 1 {
 			t.Fatalf("RestoreKept() = %q, %v; want one warning", warnings, err)
 		}

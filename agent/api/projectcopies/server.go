@@ -18,7 +18,7 @@ import (
 	"github.com/skein-dev/skein/agent/auth/authz"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/cluster"
-	"github.com/skein-dev/skein/agent/store"
+	"github.com/skein-dev/skein/agent/store/previews"
 	"github.com/skein-dev/skein/consensus/state"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 	"github.com/skein-dev/skein/proto/skein/v1/skeinv1connect"
@@ -84,7 +84,7 @@ func (h *handler) SetProjectCopy(ctx context.Context, req *skeinv1.SetProjectCop
 	if err != nil {
 		return nil, err
 	}
-	record, result, err := h.Store.SetCopy(ctx, h.Writer(ctx), settings)
+	record, result, err := h.Store.Previews().SetCopy(ctx, h.Writer(ctx), settings)
 	if err != nil {
 		return nil, err
 	}
@@ -117,8 +117,8 @@ func checkRequest(project string, claims []*skeinv1.CopiedClaim) error {
 }
 
 // settings translates a request.
-func (h *handler) settings(ctx context.Context, req *skeinv1.SetProjectCopyRequest) (store.CopySettings, error) {
-	settings := store.CopySettings{
+func (h *handler) settings(ctx context.Context, req *skeinv1.SetProjectCopyRequest) (previews.CopySettings, error) {
+	settings := previews.CopySettings{
 		Project: req.GetProject(), Source: req.GetSource(), TTL: time.Duration(req.GetTtlMs()) * time.Millisecond,
 		AllowEgress: req.AllowEgress, DryRun: req.GetDryRun(), // a nil AllowEgress keeps the setting
 	}
@@ -264,11 +264,11 @@ func (s *Server) fill(ctx context.Context, req *skeinv1.FillProjectCopyRequest) 
 	}
 
 	// An earlier attempt may have bound a claim without recording it.
-	unfilled, err := s.Store.ClaimsWithoutData(record, record.Unfilled)
+	unfilled, err := s.Store.Previews().ClaimsWithoutData(record, record.Unfilled)
 	if err != nil {
 		return nil, err
 	}
-	err = s.Store.UpdateCopy(ctx, project, func(current *cluster.ProjectCopy) bool {
+	err = s.Store.Previews().UpdateCopy(ctx, project, func(current *cluster.ProjectCopy) bool {
 		before := len(current.Unfilled)
 		current.Unfilled = slices.DeleteFunc(current.Unfilled, func(claim string) bool {
 			return slices.Contains(record.Unfilled, claim) && !slices.Contains(unfilled, claim)

@@ -9,14 +9,14 @@ import (
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/cluster"
 	"github.com/skein-dev/skein/agent/object/ingress"
-	"github.com/skein-dev/skein/agent/store"
+	"github.com/skein-dev/skein/agent/store/volumeops"
 )
 
 // abandonedClaim stands for the claim of an abandoned volume, which only the previous leader had in memory.
 const abandonedClaim = "interrupted-restore"
 
 // protectStaged keeps DiscardAbandoned from deleting new volumes until the result is called.
-func (s *Server) protectStaged(volumes []store.RestoredVolume) (done func()) {
+func (s *Server) protectStaged(volumes []volumeops.RestoredVolume) (done func()) {
 	for _, v := range volumes {
 		s.unbound.Store(v.ID, struct{}{})
 	}
@@ -31,10 +31,10 @@ func (s *Server) protectStaged(volumes []store.RestoredVolume) (done func()) {
 // DiscardAbandoned makes a node delete those of its staged images and directories whose restore has
 // ended. Discarding and binding both create the PersistentVolume, so only one of them can commit.
 func (s *Server) DiscardAbandoned(ctx context.Context, node string, staged []string) {
-	abandoned := store.Restore{Namespace: ingress.SystemNamespace, Node: node}
+	abandoned := volumeops.Restore{Namespace: ingress.SystemNamespace, Node: node}
 	for _, id := range staged {
 		if s.isAbandoned(id) {
-			abandoned.Volumes = append(abandoned.Volumes, store.RestoredVolume{Claim: abandonedClaim, ID: id})
+			abandoned.Volumes = append(abandoned.Volumes, volumeops.RestoredVolume{Claim: abandonedClaim, ID: id})
 		}
 	}
 	s.discard(ctx, abandoned)

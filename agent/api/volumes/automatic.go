@@ -45,7 +45,7 @@ func (s *Server) becomesMirrored(namespace, claim string) bool {
 	}
 
 	// The leader leaves an automatic volume a directory if it cannot be mirrored.
-	support, err := s.Store.VolumeSupport()
+	support, err := s.Store.Volumes().VolumeSupport()
 	return err == nil && support.AutomaticObstacle() == "" && !support.Nodes[storage.VolumeNode(v)].NoMirrors
 }
 

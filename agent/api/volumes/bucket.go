@@ -88,7 +88,7 @@ func (b *backupHandler) RunBackup(ctx context.Context, req *skeinv1.RunBackupReq
 
 // record updates the backup status of claims and emits the resulting events.
 func (s *Server) record(ctx context.Context, members []*object.BackupMember, change object.BackupChange) error {
-	events, err := s.Store.RecordBackup(ctx, members, change)
+	events, err := s.Store.Volumes().RecordBackup(ctx, members, change)
 	if err != nil {
 		return err
 	}

@@ -15,7 +15,7 @@ import (
 	"github.com/skein-dev/skein/agent/object/cluster"
 	"github.com/skein-dev/skein/agent/object/core"
 	"github.com/skein-dev/skein/agent/object/storage"
-	"github.com/skein-dev/skein/agent/store"
+	"github.com/skein-dev/skein/agent/store/volumeops"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
@@ -101,7 +101,7 @@ func (c *projectClone) releasePlacements() {
 
 // updateRecord calls change for all groups in one transaction.
 func (c *projectClone) updateRecord(ctx context.Context, change func(*groupCopy, *cluster.ProjectCopy) bool) error {
-	return c.Store.UpdateCopy(ctx, c.record.Name, func(record *cluster.ProjectCopy) bool {
+	return c.Store.Previews().UpdateCopy(ctx, c.record.Name, func(record *cluster.ProjectCopy) bool {
 		for _, n := range c.nodes {
 			for _, g := range n.groups {
 				change(g, record)
@@ -122,7 +122,7 @@ func (c *projectClone) add(ctx context.Context, g *groupCopy) error {
 		c.logFileCopy(g, node, reason)
 		return nil
 	}
-	if _, err := c.Store.CheckRestore(g.restore); err != nil {
+	if _, err := c.Store.Volumes().CheckRestore(g.restore); err != nil {
 		return err
 	}
 
@@ -169,7 +169,7 @@ func (c *projectClone) whyNotClone(g *groupCopy, node string) (string, error) {
 		return "the node's status is " + core.NodeStatus(n), nil
 	}
 
-	kinds, err := c.Store.RestoredKinds(g.restore)
+	kinds, err := c.Store.Volumes().RestoredKinds(g.restore)
 	if err != nil {
 		return "", err
 	}
@@ -277,10 +277,10 @@ func (c *projectClone) bind(ctx context.Context, staged []*groupCopy) error {
 		}
 	}
 
-	var restores []store.Restore
+	var restores []volumeops.Restore
 	for _, g := range staged {
 		restores = append(restores, g.restore)
 	}
-	_, err := c.Store.BindAllRestored(ctx, restores)
+	_, err := c.Store.Volumes().BindAllRestored(ctx, restores)
 	return err
 }

@@ -8,7 +8,7 @@ import (
 
 	"github.com/skein-dev/skein/agent/api/backend"
 	"github.com/skein-dev/skein/agent/object/storage"
-	"github.com/skein-dev/skein/agent/store"
+	"github.com/skein-dev/skein/agent/store/volumeops"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
@@ -24,11 +24,11 @@ type Filling struct {
 // FillClaim creates a volume, and then creates its claim or replaces that claim's volume. It returns notices
 // about files that were left out. It must run on the leader.
 func (s *Server) FillClaim(ctx context.Context, f Filling) (notices []string, err error) {
-	v := store.RestoredVolume{Claim: f.Claim, ID: "pvc-" + s.Cfg.UID(), Manifest: f.Manifest}
-	restore := store.Restore{
-		Namespace: f.Namespace, Node: f.Node, Cluster: s.Cfg.Cluster.ID, CurrentData: true, Volumes: []store.RestoredVolume{v},
+	v := volumeops.RestoredVolume{Claim: f.Claim, ID: "pvc-" + s.Cfg.UID(), Manifest: f.Manifest}
+	restore := volumeops.Restore{
+		Namespace: f.Namespace, Node: f.Node, Cluster: s.Cfg.Cluster.ID, CurrentData: true, Volumes: []volumeops.RestoredVolume{v},
 	}
-	if _, err := s.Store.CheckRestore(restore); err != nil {
+	if _, err := s.Store.Volumes().CheckRestore(restore); err != nil {
 		return nil, err
 	}
 
@@ -43,7 +43,7 @@ func (s *Server) FillClaim(ctx context.Context, f Filling) (notices []string, er
 	defer s.protectStaged(restore.Volumes)()
 
 	start := &skeinv1.FillVolumeStart{Volume: v.ID, Archives: 1}
-	start.DeviceBytes, err = s.Store.RestoredDeviceSize(restore, v)
+	start.DeviceBytes, err = s.Store.Volumes().RestoredDeviceSize(restore, v)
 	if err != nil {
 		return nil, err
 	}
@@ -57,7 +57,7 @@ func (s *Server) FillClaim(ctx context.Context, f Filling) (notices []string, er
 		err = s.reserveImages(ctx, &restore, placement)
 	}
 	if err == nil {
-		_, err = s.Store.BindRestored(ctx, restore)
+		_, err = s.Store.Volumes().BindRestored(ctx, restore)
 	}
 	if err != nil {
 		s.discard(ctx, restore)

@@ -16,7 +16,7 @@ import (
 	"github.com/skein-dev/skein/agent/object/cluster"
 	"github.com/skein-dev/skein/agent/object/core"
 	"github.com/skein-dev/skein/agent/object/storage"
-	"github.com/skein-dev/skein/agent/store"
+	"github.com/skein-dev/skein/agent/store/volumeops"
 	"github.com/skein-dev/skein/consensus/state"
 	"github.com/skein-dev/skein/internal/backup/grouparchive"
 	"github.com/skein-dev/skein/internal/storage/headroom"
@@ -113,7 +113,7 @@ type groupCopy struct {
 	claims  []*skeinv1.CopiedClaim
 	sources []*skeinv1.BackupSource
 	main    *corev1.PersistentVolume
-	restore store.Restore
+	restore volumeops.Restore
 
 	progress *CopyProgress
 	room     int64           // bytes that the node may still use for the group
@@ -136,7 +136,7 @@ func (s *Server) newGroupCopy(record *cluster.ProjectCopy, claims []*skeinv1.Cop
 		return nil, err
 	}
 
-	g := &groupCopy{Server: s, main: volume, restore: store.Restore{Namespace: record.Name, Cluster: s.Cfg.Cluster.ID}}
+	g := &groupCopy{Server: s, main: volume, restore: volumeops.Restore{Namespace: record.Name, Cluster: s.Cfg.Cluster.ID}}
 	// This is the claims' first data. The client has already named the Jobs that will run on it, and
 	// the next apply would run them again if it counted as replaced.
 	g.restore.CurrentData = true
@@ -145,7 +145,7 @@ func (s *Server) newGroupCopy(record *cluster.ProjectCopy, claims []*skeinv1.Cop
 		g.claims = append(g.claims, c)
 		g.sources = append(g.sources, source)
 		// Without the fields from the backup, the restore follows the copy's claim, and cannot create one.
-		g.restore.Volumes = append(g.restore.Volumes, store.RestoredVolume{Claim: c.GetClaim(), ID: "pvc-" + s.Cfg.UID(), Thin: true})
+		g.restore.Volumes = append(g.restore.Volumes, volumeops.RestoredVolume{Claim: c.GetClaim(), ID: "pvc-" + s.Cfg.UID(), Thin: true})
 	}
 	for i, name := range names {
 		if at := slices.IndexFunc(claims, func(c *skeinv1.CopiedClaim) bool { return c.GetFrom() == name }); at >= 0 {
@@ -169,7 +169,7 @@ func (s *Server) newGroupCopy(record *cluster.ProjectCopy, claims []*skeinv1.Cop
 
 // run copies the group, and adds the results to out. One transaction binds all of its claims.
 func (g *groupCopy) run(ctx context.Context, out *skeinv1.FillProjectCopyResponse) error {
-	if _, err := g.Store.CheckRestore(g.restore); err != nil {
+	if _, err := g.Store.Volumes().CheckRestore(g.restore); err != nil {
 		return err
 	}
 
@@ -179,7 +179,7 @@ func (g *groupCopy) run(ctx context.Context, out *skeinv1.FillProjectCopyRespons
 	}
 	defer placement.Release()
 
-	if err := g.Store.UpdateCopy(ctx, g.restore.Namespace, g.recordPending); err != nil {
+	if err := g.Store.Previews().UpdateCopy(ctx, g.restore.Namespace, g.recordPending); err != nil {
 		return err
 	}
 
@@ -197,7 +197,7 @@ func (g *groupCopy) run(ctx context.Context, out *skeinv1.FillProjectCopyRespons
 	out.Warnings = append(out.Warnings, notices...)
 	g.describe(out)
 
-	return g.Store.UpdateCopy(ctx, g.restore.Namespace, g.recordFilled)
+	return g.Store.Previews().UpdateCopy(ctx, g.restore.Namespace, g.recordFilled)
 }
 
 // describe adds the group's claims to out.
@@ -282,7 +282,7 @@ func (g *groupCopy) checkRoom(ctx context.Context, placement backend.RestorePlac
 		return noRoomForCopy(placement.NoRoom)
 	}
 
-	needs, err := g.Store.RestoreNeeds(g.restore)
+	needs, err := g.Store.Volumes().RestoreNeeds(g.restore)
 	if err != nil {
 		return err
 	}
@@ -432,7 +432,7 @@ func (g *groupCopy) bind(ctx context.Context, placement backend.RestorePlacement
 		return noRoomForCopy(g.restore.NoRoom)
 	}
 
-	_, err := g.Store.BindRestored(ctx, g.restore)
+	_, err := g.Store.Volumes().BindRestored(ctx, g.restore)
 
 	return err
 }

@@ -18,7 +18,7 @@ import (
 	"github.com/skein-dev/skein/agent/object/core"
 	"github.com/skein-dev/skein/agent/object/projectop"
 	"github.com/skein-dev/skein/agent/object/storage"
-	"github.com/skein-dev/skein/agent/store"
+	"github.com/skein-dev/skein/agent/store/volumeops"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 	"github.com/skein-dev/skein/proto/skein/v1/skeinv1connect"
 )
@@ -67,7 +67,7 @@ func (s *Server) RestoreClaims(ctx context.Context, start *skeinv1.RestoreVolume
 	}
 	defer func() { err = end(err) }()
 
-	restore := store.Restore{Namespace: backend.NamespaceOrDefault(start.GetNamespace()), Replace: start.GetReplace(), NodeIsOff: start.GetNodeIsOff()}
+	restore := volumeops.Restore{Namespace: backend.NamespaceOrDefault(start.GetNamespace()), Replace: start.GetReplace(), NodeIsOff: start.GetNodeIsOff()}
 	restore.Cluster = s.Cfg.Cluster.ID
 	restore.CurrentData = start.GetCurrentData()
 	plan, err := s.planRestore(ctx, restore.Namespace, start, archives)
@@ -78,10 +78,10 @@ func (s *Server) RestoreClaims(ctx context.Context, start *skeinv1.RestoreVolume
 		if t := projectop.TrialOfClaim(s.Cfg.Consensus.Store(), restore.Namespace, src.claim); t != nil && t.Closed && !t.Stuck {
 			return nil, backend.TrialRefusal(t) // the backup's group differs from the present one
 		}
-		restore.Volumes = append(restore.Volumes, store.RestoredVolume{Claim: src.claim, ID: "pvc-" + s.Cfg.UID()})
+		restore.Volumes = append(restore.Volumes, volumeops.RestoredVolume{Claim: src.claim, ID: "pvc-" + s.Cfg.UID()})
 	}
 	restore.Replace = restore.Replace || s.onlyLostData(restore)
-	stranded, err := s.Store.CheckRestore(restore)
+	stranded, err := s.Store.Volumes().CheckRestore(restore)
 	if err != nil {
 		if out := s.justRestored(restore, start.GetClaim()); out != nil {
 			return out, nil
@@ -107,11 +107,11 @@ func (s *Server) RestoreClaims(ctx context.Context, start *skeinv1.RestoreVolume
 	if err == nil {
 		err = s.reserveImages(ctx, &g.restore, placement)
 	}
-	var done store.RestoreResult
+	var done volumeops.RestoreResult
 	startedAt := s.Cfg.Now()
 	if err == nil {
 		g.markCompanions()
-		done, err = s.Store.BindRestored(ctx, g.restore)
+		done, err = s.Store.Volumes().BindRestored(ctx, g.restore)
 	}
 	if err != nil {
 		restore.Volumes = restore.Volumes[:len(g.filled)]
@@ -124,7 +124,7 @@ func (s *Server) RestoreClaims(ctx context.Context, start *skeinv1.RestoreVolume
 // A groupRestore is the restore of claims that are read from one backup and placed on one node.
 type groupRestore struct {
 	claim     string // the claim that the request names
-	restore   store.Restore
+	restore   volumeops.Restore
 	placement backend.RestorePlacement
 	filled    []*skeinv1.FilledVolume // in the order of restore.Volumes
 	omitted   []string                // claims of the same Pods that are not restored
@@ -140,7 +140,7 @@ func (g *groupRestore) markCompanions() {
 }
 
 // reportRestore waits for the Pods that the binding at startedAt has restarted, and returns the response.
-func (s *Server) reportRestore(ctx context.Context, g *groupRestore, done store.RestoreResult, startedAt time.Time, timeout time.Duration) (*skeinv1.RestoreVolumeResponse, error) {
+func (s *Server) reportRestore(ctx context.Context, g *groupRestore, done volumeops.RestoreResult, startedAt time.Time, timeout time.Duration) (*skeinv1.RestoreVolumeResponse, error) {
 	out := restoreResponse(g.claim, g.restore, g.filled, done)
 	notices := slices.Concat(g.placement.Warnings, done.Warnings)
 	// An import has no claim of origin, and fills one claim at a time.
@@ -189,7 +189,7 @@ func (s *Server) replacedSnapshotsNotice(claim, old string) string {
 
 // fillAll creates the volumes being restored and sets their properties from the backup. If it fails,
 // it still returns the volumes that were created.
-func (s *Server) fillAll(ctx context.Context, restore *store.Restore, sources []restoreSource) (filled []*skeinv1.FilledVolume, err error) {
+func (s *Server) fillAll(ctx context.Context, restore *volumeops.Restore, sources []restoreSource) (filled []*skeinv1.FilledVolume, err error) {
 	for i, src := range sources {
 		v := &restore.Volumes[i]
 		archives, err := src.open()
@@ -215,7 +215,7 @@ func (s *Server) fillAll(ctx context.Context, restore *store.Restore, sources []
 }
 
 // recordFill sets the properties of v from the result of a fill that requested a device of a size.
-func recordFill(v *store.RestoredVolume, result *skeinv1.FilledVolume, deviceBytes int64) {
+func recordFill(v *volumeops.RestoredVolume, result *skeinv1.FilledVolume, deviceBytes int64) {
 	if result.GetImageBytes() > 0 {
 		v.ImageSize = deviceBytes
 	}
@@ -226,20 +226,20 @@ func recordFill(v *store.RestoredVolume, result *skeinv1.FilledVolume, deviceByt
 }
 
 // discard makes the node delete the volumes left by a failed restore.
-func (s *Server) discard(ctx context.Context, restore store.Restore) {
+func (s *Server) discard(ctx context.Context, restore volumeops.Restore) {
 	if len(restore.Volumes) == 0 {
 		return
 	}
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), discardTimeout)
 	defer cancel()
-	if err := s.Store.DiscardRestored(ctx, restore); err != nil {
+	if err := s.Store.Volumes().DiscardRestored(ctx, restore); err != nil {
 		s.Log.Warn("failed to discard volumes of failed restore", "node", restore.Node, "volume", restore.Volumes[0].ID, "err", err)
 	}
 }
 
 // restoreResponse builds the response to a restore. The named claim is described in the top-level
 // fields, and the rest of its group in Others.
-func restoreResponse(named string, restore store.Restore, filled []*skeinv1.FilledVolume, done store.RestoreResult) *skeinv1.RestoreVolumeResponse {
+func restoreResponse(named string, restore volumeops.Restore, filled []*skeinv1.FilledVolume, done volumeops.RestoreResult) *skeinv1.RestoreVolumeResponse {
 	out := &skeinv1.RestoreVolumeResponse{Node: restore.Node, Pods: done.Pods}
 	for i, v := range restore.Volumes {
 		c := done.Claims[i]
@@ -265,7 +265,7 @@ func restoreResponse(named string, restore store.Restore, filled []*skeinv1.Fill
 
 // awaitPods waits for the Pods that a restore has restarted. It returns notices about those that are
 // not ready in time.
-func (s *Server) awaitPods(ctx context.Context, restore store.Restore, done store.RestoreResult, startedAt time.Time, timeout time.Duration) ([]string, error) {
+func (s *Server) awaitPods(ctx context.Context, restore volumeops.Restore, done volumeops.RestoreResult, startedAt time.Time, timeout time.Duration) ([]string, error) {
 	if len(done.Stranded) > 0 {
 		pod := done.Stranded[0]
 		return []string{fmt.Sprintf(`%s; if the node is off and will stay off, run "skein node rm %s" to let the Pod start with the restored data`, strandedText(pod), pod.Spec.NodeName)}, nil
@@ -296,8 +296,8 @@ func missingFirst(err error) error {
 }
 
 // placeRestore chooses the node that receives the data. node is the user's choice, if any.
-func (s *Server) placeRestore(ctx context.Context, restore store.Restore, node string, sources []restoreSource) (none backend.RestorePlacement, err error) {
-	needs, err := s.Store.RestoreNeeds(restore)
+func (s *Server) placeRestore(ctx context.Context, restore volumeops.Restore, node string, sources []restoreSource) (none backend.RestorePlacement, err error) {
+	needs, err := s.Store.Volumes().RestoreNeeds(restore)
 	if err != nil {
 		return none, err
 	}

@@ -4,18 +4,18 @@ import (
 	"bytes"
 	"io"
 
-	"github.com/skein-dev/skein/agent/store"
+	"github.com/skein-dev/skein/agent/store/volumeops"
 	"github.com/skein-dev/skein/internal/backup/grouparchive"
 )
 
 // deviceSizeFor returns FillVolumeStart.DeviceBytes for one volume of a restore. It replaces the first
 // archive, if there is one, by a reader of the same data.
-func (s *Server) deviceSizeFor(restore store.Restore, v store.RestoredVolume, archives []io.Reader) (int64, error) {
+func (s *Server) deviceSizeFor(restore volumeops.Restore, v volumeops.RestoredVolume, archives []io.Reader) (int64, error) {
 	if restore.CurrentData {
 		return 0, nil // a project's first Pods start with their mirrors in sync
 	}
 	if len(archives) == 0 {
-		return s.Store.RestoredDeviceSize(restore, v)
+		return s.Store.Volumes().RestoredDeviceSize(restore, v)
 	}
 
 	var head bytes.Buffer
@@ -28,5 +28,5 @@ func (s *Server) deviceSizeFor(restore store.Restore, v store.RestoredVolume, ar
 	v.Size = about.Size
 	v.Class = about.Class
 	v.Manifest = about.Manifest
-	return s.Store.RestoredDeviceSize(restore, v)
+	return s.Store.Volumes().RestoredDeviceSize(restore, v)
 }

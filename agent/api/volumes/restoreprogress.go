@@ -6,7 +6,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/skein-dev/skein/agent/api/backend"
-	"github.com/skein-dev/skein/agent/store"
+	"github.com/skein-dev/skein/agent/store/volumeops"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
@@ -14,7 +14,7 @@ import (
 type runningFill struct{ node, volume, claim string }
 
 // trackFill makes v the current volume for all claims of a restore, until the result is called.
-func (s *Server) trackFill(restore *store.Restore, v *store.RestoredVolume) (done func()) {
+func (s *Server) trackFill(restore *volumeops.Restore, v *volumeops.RestoredVolume) (done func()) {
 	fill := runningFill{node: restore.Node, volume: v.ID, claim: v.Claim}
 	var keys []types.NamespacedName
 	for _, member := range restore.Volumes {

@@ -4,7 +4,7 @@ import (
 	"testing"
 
 	"github.com/skein-dev/skein/agent/api/backend"
-	"github.com/skein-dev/skein/agent/store"
+	"github.com/skein-dev/skein/agent/store/volumeops"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
@@ -27,8 +27,8 @@ func TestRestoreProgressFollowsTheGroup(t *testing.T) {
 		}
 	}
 
-	restore := &store.Restore{Namespace: "shop", Node: "n1"}
-	restore.Volumes = []store.RestoredVolume{{Claim: "wal", ID: "pvc-wal"}, {Claim: "data", ID: "pvc-data"}}
+	restore := &volumeops.Restore{Namespace: "shop", Node: "n1"}
+	restore.Volumes = []volumeops.RestoredVolume{{Claim: "wal", ID: "pvc-wal"}, {Claim: "data", ID: "pvc-data"}}
 	untrack := b.trackFill(restore, &restore.Volumes[0])
 	expect("shop", "wal", 30)
 	expect("other", "", 0)

@@ -9,7 +9,7 @@ import (
 
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/storage"
-	"github.com/skein-dev/skein/agent/store"
+	"github.com/skein-dev/skein/agent/store/volumeops"
 	"github.com/skein-dev/skein/consensus/state"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
@@ -21,13 +21,13 @@ const justRestoredFor = 10 * time.Minute
 // justRestored supports scripts that restore each claim of a Pod in turn. The first request
 // restores the whole group and starts the Pod, so the next request would fail because its claim is
 // in use. justRestored returns a no-op response in that case, and nil otherwise.
-func (s *Server) justRestored(restore store.Restore, name string) *skeinv1.RestoreVolumeResponse {
+func (s *Server) justRestored(restore volumeops.Restore, name string) *skeinv1.RestoreVolumeResponse {
 	v := s.boundVolume(restore.Namespace, name)
 	if v == nil || restore.Replace || s.Cfg.Now().Sub(v.CreationTimestamp.Time) > justRestoredFor {
 		return nil
 	}
 	groupRestore := s.VolumeState(v).RestoredWith
-	if groupRestore == nil || !slices.ContainsFunc(restore.Volumes, func(other store.RestoredVolume) bool { return other.Claim == groupRestore.Claim }) {
+	if groupRestore == nil || !slices.ContainsFunc(restore.Volumes, func(other volumeops.RestoredVolume) bool { return other.Claim == groupRestore.Claim }) {
 		return nil
 	}
 	notice := fmt.Sprintf("%s was just restored together with %s and is in use, so it was left unchanged; to restore "+
@@ -40,8 +40,8 @@ func (s *Server) justRestored(restore store.Restore, name string) *skeinv1.Resto
 
 // onlyLostData reports whether all claims being restored have lost their data permanently. Their Pods
 // cannot run, so the restore may restart them without --replace.
-func (s *Server) onlyLostData(restore store.Restore) bool {
-	return !slices.ContainsFunc(restore.Volumes, func(r store.RestoredVolume) bool {
+func (s *Server) onlyLostData(restore volumeops.Restore) bool {
+	return !slices.ContainsFunc(restore.Volumes, func(r volumeops.RestoredVolume) bool {
 		v := s.boundVolume(restore.Namespace, r.Claim)
 		return v == nil || !s.VolumeState(v).Unrecoverable()
 	})

@@ -6,7 +6,7 @@ import (
 	"connectrpc.com/connect/v2"
 
 	"github.com/skein-dev/skein/agent/api/backend"
-	"github.com/skein-dev/skein/agent/store"
+	"github.com/skein-dev/skein/agent/store/volumeops"
 )
 
 // A restored directory needs no check here, because its node stops writing at its headroom. A
@@ -15,8 +15,8 @@ import (
 // reserveImages reserves the space of the mirrored volumes among those that were filled. If there
 // is no room, it fails only a restore that would replace data. Otherwise the files are still worth
 // having, and it records the problem in restore.
-func (s *Server) reserveImages(ctx context.Context, restore *store.Restore, placement backend.RestorePlacement) error {
-	needs, err := s.Store.RestoreNeeds(*restore)
+func (s *Server) reserveImages(ctx context.Context, restore *volumeops.Restore, placement backend.RestorePlacement) error {
+	needs, err := s.Store.Volumes().RestoreNeeds(*restore)
 	if err != nil || len(needs.Images) == 0 {
 		return err
 	}
@@ -38,7 +38,7 @@ func noRoomError(problem string) error {
 }
 
 // noRoomNotice explains why the restored files of a mirrored claim remain a directory.
-func noRoomNotice(restore store.Restore, claim string) string {
+func noRoomNotice(restore volumeops.Restore, claim string) string {
 	return "the files of claim " + claim + " are restored, but its Pods cannot start: " + restore.NoRoom +
 		`; free up disk space, or run "skein volume mirror ` + claim + " --off -n " + restore.Namespace + `" to use them as a directory`
 }

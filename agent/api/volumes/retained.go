@@ -8,7 +8,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/skein-dev/skein/agent/object/storage"
-	"github.com/skein-dev/skein/agent/store"
+	"github.com/skein-dev/skein/agent/store/volumeops"
 )
 
 // replacedVolumes returns the retained volumes that were replaced by a restore or an adoption, as
@@ -51,7 +51,7 @@ func precedeAdoptions(volumes []*corev1.PersistentVolume) map[string]bool {
 		if v.Spec.ClaimRef == nil {
 			continue
 		}
-		if name := previous[v.Spec.ClaimRef.UID]; name != "" && store.IsAdopted(v) {
+		if name := previous[v.Spec.ClaimRef.UID]; name != "" && volumeops.IsAdopted(v) {
 			out[name] = true
 		}
 		previous[v.Spec.ClaimRef.UID] = v.Name

@@ -11,7 +11,7 @@ import (
 
 	"github.com/skein-dev/skein/agent/api/backend"
 	"github.com/skein-dev/skein/agent/object"
-	"github.com/skein-dev/skein/agent/store"
+	"github.com/skein-dev/skein/agent/store/volumeops"
 	"github.com/skein-dev/skein/internal/protocol/apiservers"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 	"github.com/skein-dev/skein/proto/skein/v1/skeinv1connect"
@@ -146,10 +146,10 @@ func checkGroups(groups []*skeinv1.RestoreGroup) error {
 }
 
 func (r *stagedRestore) placeGroup(ctx context.Context, requested *skeinv1.RestoreGroup, replace bool) (*groupRestore, error) {
-	restore := store.Restore{Namespace: requested.GetNamespace(), Replace: replace, Cluster: r.Cfg.Cluster.ID}
+	restore := volumeops.Restore{Namespace: requested.GetNamespace(), Replace: replace, Cluster: r.Cfg.Cluster.ID}
 	var sources []restoreSource
 	for _, claim := range requested.GetClaims() {
-		restore.Volumes = append(restore.Volumes, store.RestoredVolume{Claim: claim, ID: "pvc-" + r.Cfg.UID()})
+		restore.Volumes = append(restore.Volumes, volumeops.RestoredVolume{Claim: claim, ID: "pvc-" + r.Cfg.UID()})
 		sources = append(sources, restoreSource{claim: claim})
 	}
 
@@ -163,7 +163,7 @@ func (r *stagedRestore) placeGroup(ctx context.Context, requested *skeinv1.Resto
 	return &groupRestore{claim: requested.GetClaims()[0], restore: restore, placement: placement}, nil
 }
 
-func (s *Server) targetOf(restore store.Restore) *skeinv1.StageTarget {
+func (s *Server) targetOf(restore volumeops.Restore) *skeinv1.StageTarget {
 	target := &skeinv1.StageTarget{Namespace: restore.Namespace, Node: restore.Node, Volumes: map[string]string{}}
 	for _, v := range restore.Volumes {
 		target.Volumes[v.Claim] = v.ID
@@ -248,8 +248,8 @@ func (r *stagedRestore) recheck(ctx context.Context, g *groupRestore) error {
 	return r.reserveImages(ctx, &g.restore, g.placement)
 }
 
-func (r *stagedRestore) bindGroups(ctx context.Context) (results []store.RestoreResult, _ error) {
-	var batch []store.Restore
+func (r *stagedRestore) bindGroups(ctx context.Context) (results []volumeops.RestoreResult, _ error) {
+	var batch []volumeops.Restore
 	claims := 0
 	for i, g := range r.groups {
 		batch = append(batch, g.restore)
@@ -258,7 +258,7 @@ func (r *stagedRestore) bindGroups(ctx context.Context) (results []store.Restore
 			continue
 		}
 
-		bound, err := r.Store.BindAllRestored(ctx, batch)
+		bound, err := r.Store.Volumes().BindAllRestored(ctx, batch)
 		if err != nil {
 			return nil, err
 		}
@@ -269,7 +269,7 @@ func (r *stagedRestore) bindGroups(ctx context.Context) (results []store.Restore
 	return results, nil
 }
 
-func (r *stagedRestore) report(ctx context.Context, results []store.RestoreResult, startedAt time.Time) (*skeinv1.RunRestoreResponse, error) {
+func (r *stagedRestore) report(ctx context.Context, results []volumeops.RestoreResult, startedAt time.Time) (*skeinv1.RunRestoreResponse, error) {
 	res := &skeinv1.RunRestoreResponse{}
 	for i, g := range r.groups {
 		g.omitted = slices.DeleteFunc(slices.Clone(g.placement.Related), func(claim string) bool { return r.includes(g.restore.Namespace, claim) })
@@ -283,7 +283,7 @@ func (r *stagedRestore) report(ctx context.Context, results []store.RestoreResul
 }
 
 func (r *stagedRestore) includes(namespace, claim string) bool {
-	isClaim := func(v store.RestoredVolume) bool { return v.Claim == claim }
+	isClaim := func(v volumeops.RestoredVolume) bool { return v.Claim == claim }
 	return slices.ContainsFunc(r.groups, func(g *groupRestore) bool {
 		return g.restore.Namespace == namespace && slices.ContainsFunc(g.restore.Volumes, isClaim)
 	})

@@ -8,7 +8,7 @@ import (
 
 	"github.com/skein-dev/skein/agent/api/backend"
 	"github.com/skein-dev/skein/agent/object"
-	"github.com/skein-dev/skein/agent/store"
+	"github.com/skein-dev/skein/agent/store/volumeops"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 	"github.com/skein-dev/skein/proto/skein/v1/skeinv1connect"
 )
@@ -32,7 +32,7 @@ func (h *stagedRestoreHandler) StageGroup(ctx context.Context, stream skeinv1con
 		return nil, err
 	}
 
-	restore := store.Restore{
+	restore := volumeops.Restore{
 		Namespace: backend.NamespaceOrDefault(target.GetNamespace()), Node: target.GetNode(), ChangesClasses: start.GetChangesClasses(),
 	}
 	for i, src := range plan.sources {
@@ -41,7 +41,7 @@ func (h *stagedRestoreHandler) StageGroup(ctx context.Context, stream skeinv1con
 		if !listed {
 			return nil, backend.BadRequest("the archive has the claim %q, which the backup does not list", src.claim)
 		}
-		restore.Volumes = append(restore.Volumes, store.RestoredVolume{Claim: src.claim, ID: id})
+		restore.Volumes = append(restore.Volumes, volumeops.RestoredVolume{Claim: src.claim, ID: id})
 	}
 
 	filled, err := h.fillAll(ctx, &restore, plan.sources)

@@ -71,7 +71,7 @@ func (p *storageHandler) ListVolumes(ctx context.Context, req *skeinv1.ListVolum
 			entry.Mine = storage.Provisioned(claim.Spec.VolumeName)
 		}
 		if !hasVolume && selected(claim.Namespace, claim.Name) {
-			if mirrored, err := p.Store.WillMirror(claim); err != nil {
+			if mirrored, err := p.Store.Volumes().WillMirror(claim); err != nil {
 				return nil, err
 			} else if mirrored {
 				entry.Mirror = &skeinv1.VolumeMirrorInfo{}
@@ -358,7 +358,7 @@ func (p *storageHandler) RemoveVolumes(ctx context.Context, req *skeinv1.RemoveV
 	}
 	out := &skeinv1.RemoveVolumesResponse{}
 	for _, name := range req.GetClaims() {
-		done, err := p.Store.RemoveVolume(ctx, p.Writer(ctx), backend.NamespaceOrDefault(req.GetNamespace()), name, req.GetNow())
+		done, err := p.Store.Volumes().RemoveVolume(ctx, p.Writer(ctx), backend.NamespaceOrDefault(req.GetNamespace()), name, req.GetNow())
 		if err != nil {
 			return nil, err
 		}

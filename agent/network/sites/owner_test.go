@@ -11,6 +11,7 @@ import (
 	clusterobject "github.com/skein-dev/skein/agent/object/cluster"
 	"github.com/skein-dev/skein/agent/object/manifest"
 	"github.com/skein-dev/skein/agent/store"
+	"github.com/skein-dev/skein/agent/store/restores"
 	logv1 "github.com/skein-dev/skein/proto/log/v1"
 )
 
@@ -134,12 +135,12 @@ func (c *cluster) backup() (out []*manifest.Saved) {
 func (c *cluster) restore(all []*manifest.Saved) (warnings []string) {
 	var prerequisites []manifest.Manifest
 	for _, saved := range all {
-		if store.IsPrerequisite(saved) {
+		if restores.IsPrerequisite(saved) {
 			prerequisites = append(prerequisites, saved.Manifest)
 		}
 	}
 	for batch := range slices.Chunk(all, 1) {
-		results, err := c.api.Restore(c.t.Context(), store.Writer{Can: store.Unrestricted}.From(store.FromRestore), batch, prerequisites, false)
+		results, err := c.api.Restores().Restore(c.t.Context(), store.Writer{Can: store.Unrestricted}.From(store.FromRestore), batch, prerequisites, false)
 		if err != nil {
 			c.t.Fatal(err)
 		}

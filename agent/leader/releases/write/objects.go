@@ -65,7 +65,7 @@ func (c *Client) writeAll(ctx context.Context, user Actor, items []*manifest.Sav
 		for size := items[0].Size; n < len(items) && size+items[n].Size <= maxBatchBytes; n++ {
 			size += items[n].Size
 		}
-		results, err := c.cfg.Objects().Restore(ctx, user.Writer, items[:n], nil, false)
+		results, err := c.cfg.Objects().Restores().Restore(ctx, user.Writer, items[:n], nil, false)
 		if err != nil {
 			return err
 		}

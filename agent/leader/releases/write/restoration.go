@@ -170,13 +170,13 @@ func (c *Client) tryRestoration(ctx context.Context, by store.Writer, r *restora
 			continue
 		}
 
-		action, err := c.cfg.Objects().ReviewRestore(ctx, by, saved, creates)
+		action, err := c.cfg.Objects().Restores().ReviewRestore(ctx, by, saved, creates)
 		if err != nil {
 			return nil, err
 		}
 		results = append(results, store.Result{Key: key, Action: action})
 	}
 
-	more, err := c.cfg.Objects().Restore(ctx, by, independent, nil, true)
+	more, err := c.cfg.Objects().Restores().Restore(ctx, by, independent, nil, true)
 	return append(results, more...), err
 }

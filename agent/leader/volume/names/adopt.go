@@ -6,23 +6,23 @@ import (
 	"time"
 
 	"github.com/skein-dev/skein/agent/object/storage"
-	"github.com/skein-dev/skein/agent/store"
+	"github.com/skein-dev/skein/agent/store/volumeops"
 	"github.com/skein-dev/skein/internal/storage/mirrorstate"
 	"github.com/skein-dev/skein/internal/storage/volumename"
 )
 
 // PlanAdoption returns how the cluster continues with the newest copy of an unknown volume, and warnings
 // about writes that this copy may lack. found is false unless Unknown lists the volume without a problem.
-func (r *Registry) PlanAdoption(id string) (plan store.Adoption, warnings []string, found bool) {
+func (r *Registry) PlanAdoption(id string) (plan volumeops.Adoption, warnings []string, found bool) {
 	volumes := r.unknownVolumes()
 	i := slices.IndexFunc(volumes, func(v unknownVolume) bool { return v.id == id })
 	if i < 0 || volumes[i].copies[0].GetProblem() != "" {
-		return store.Adoption{}, nil, false
+		return volumeops.Adoption{}, nil, false
 	}
 
 	v := volumes[i]
 	best := v.copies[0]
-	plan = store.Adoption{ID: id, Node: best.node, Name: v.name, Ownership: v.ownership()}
+	plan = volumeops.Adoption{ID: id, Node: best.node, Name: v.name, Ownership: v.ownership()}
 	if best.isImage() {
 		plan.Mirror = v.mirrorState(r.origin().Recoveries)
 	}
