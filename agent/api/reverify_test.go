@@ -75,12 +75,12 @@ func TestNewLeaderVerifiesWaitingCall(t *testing.T) {
 	})
 	t.Run("forwarded", func(t *testing.T) {
 		w, token := newSuccessor(t, "view", false)
-		r := httptest.NewRequestWithContext(t.Context(), http.MethodGet, api.PathCaller, http.NoBody)
+		r := httptest.NewRequestWithContext(t.Context(), http.MethodGet, api.PathCaller+"?path=/version", http.NoBody)
 		r.Header.Set("Authorization", "Bearer "+token)
 		resp := httptest.NewRecorder()
 		w.Server.CallerHandler().ServeHTTP(resp, r)
-		if got := resp.Body.String(); got != "view" {
-			t.Errorf("the caller's role = %q, want view", got)
+		if got := resp.Header().Get("Skein-Allowed"); got != "true" {
+			t.Errorf("got status %d and the decision %q, want true", resp.Code, got)
 		}
 	})
 	t.Run("Kubernetes write", func(t *testing.T) {

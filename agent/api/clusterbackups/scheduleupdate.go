@@ -36,7 +36,10 @@ func mergeSettings(next *cluster.BackupScheduleSpec, replaced *cluster.BackupSch
 	}
 	next.Retention, notices = mergeRetention(old.Retention, req.GetRetention())
 
-	if req.KeepChosen != nil && !req.GetKeepChosen() {
+	switch {
+	case req.KeepChosen == nil:
+		next.Keep.Duration = max(next.Keep.Duration, old.Keep.Duration)
+	case !req.GetKeepChosen():
 		next.Keep = old.Keep
 	}
 

@@ -32,8 +32,8 @@ func TestReplacedScheduleKeepsItsPeriod(t *testing.T) {
 		{"the default of a new schedule", new(false), 30, 30},
 		{"a longer period", new(true), 365, 365},
 		{"no flag", new(false), 30, 365},
-		{"the default of a released CLI", nil, 30, 365},
-		{"the choice of a released CLI", nil, 90, 90},
+		{"a shorter period without the field", nil, 30, 365},
+		{"a longer period without the field", nil, 400, 400},
 		{"an explicit default", new(true), 30, 30},
 	} {
 		req.KeepChosen = step.chosen

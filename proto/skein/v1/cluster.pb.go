@@ -206,8 +206,9 @@ type ApplyRequest struct {
 	Force         bool   `protobuf:"varint,12,opt,name=force,proto3" json:"force,omitempty"`                        // overwrite changes made by others since the last apply
 	Format        Format `protobuf:"varint,13,opt,name=format,proto3,enum=skein.v1.Format" json:"format,omitempty"` // with dry_run, return the resulting objects in this format
 	// Treat the resourceVersion and uid in the manifest as preconditions. Otherwise they are ignored.
-	IfUnchanged      bool `protobuf:"varint,14,opt,name=if_unchanged,json=ifUnchanged,proto3" json:"if_unchanged,omitempty"`
-	EnforceNamespace bool `protobuf:"varint,16,opt,name=enforce_namespace,json=enforceNamespace,proto3" json:"enforce_namespace,omitempty"` // reject objects in a different namespace
+	IfUnchanged      bool    `protobuf:"varint,14,opt,name=if_unchanged,json=ifUnchanged,proto3" json:"if_unchanged,omitempty"`
+	FileLines        []int32 `protobuf:"varint,15,rep,packed,name=file_lines,json=fileLines,proto3" json:"file_lines,omitempty"`               // ignored
+	EnforceNamespace bool    `protobuf:"varint,16,opt,name=enforce_namespace,json=enforceNamespace,proto3" json:"enforce_namespace,omitempty"` // reject objects in a different namespace
 	// Update the objects' namespaces to allow the host access that their Pods request.
 	Allow bool `protobuf:"varint,17,opt,name=allow,proto3" json:"allow,omitempty"`
 	// Skip unsupported parts of the manifest, provided that nothing else depends on them.
@@ -319,6 +320,13 @@ func (x *ApplyRequest) GetIfUnchanged() bool {
 		return x.IfUnchanged
 	}
 	return false
+}
+
+func (x *ApplyRequest) GetFileLines() []int32 {
+	if x != nil {
+		return x.FileLines
+	}
+	return nil
 }
 
 func (x *ApplyRequest) GetEnforceNamespace() bool {
@@ -1183,6 +1191,7 @@ type DeleteRequest struct {
 	GraceSeconds     int64                  `protobuf:"varint,5,opt,name=grace_seconds,json=graceSeconds,proto3" json:"grace_seconds,omitempty"`   // -1 uses the Pod's grace period
 	LabelSelector    string                 `protobuf:"bytes,6,opt,name=label_selector,json=labelSelector,proto3" json:"label_selector,omitempty"` // for entries in objects that have no name
 	IgnoreNotFound   bool                   `protobuf:"varint,7,opt,name=ignore_not_found,json=ignoreNotFound,proto3" json:"ignore_not_found,omitempty"`
+	FileLines        []int32                `protobuf:"varint,8,rep,packed,name=file_lines,json=fileLines,proto3" json:"file_lines,omitempty"`               // ignored
 	EnforceNamespace bool                   `protobuf:"varint,9,opt,name=enforce_namespace,json=enforceNamespace,proto3" json:"enforce_namespace,omitempty"` // as in ApplyRequest
 	// Continue after errors and return them in failures. Otherwise the first error ends the call.
 	KeepGoing bool `protobuf:"varint,10,opt,name=keep_going,json=keepGoing,proto3" json:"keep_going,omitempty"`
@@ -1271,6 +1280,13 @@ func (x *DeleteRequest) GetIgnoreNotFound() bool {
 		return x.IgnoreNotFound
 	}
 	return false
+}
+
+func (x *DeleteRequest) GetFileLines() []int32 {
+	if x != nil {
+		return x.FileLines
+	}
+	return nil
 }
 
 func (x *DeleteRequest) GetEnforceNamespace() bool {
@@ -4335,7 +4351,7 @@ const file_skein_v1_cluster_proto_rawDesc = "" +
 	"\tObjectRef\x12\x12\n" +
 	"\x04kind\x18\x01 \x01(\tR\x04kind\x12\x1c\n" +
 	"\tnamespace\x18\x02 \x01(\tR\tnamespace\x12\x12\n" +
-	"\x04name\x18\x03 \x01(\tR\x04name\"\xef\x03\n" +
+	"\x04name\x18\x03 \x01(\tR\x04name\"\x88\x04\n" +
 	"\fApplyRequest\x12\x1a\n" +
 	"\bmanifest\x18\x01 \x01(\fR\bmanifest\x12\x1a\n" +
 	"\bfilename\x18\x02 \x01(\tR\bfilename\x12\x1c\n" +
@@ -4348,12 +4364,14 @@ const file_skein_v1_cluster_proto_rawDesc = "" +
 	"\x0eprune_selector\x18\v \x01(\tR\rpruneSelector\x12\x14\n" +
 	"\x05force\x18\f \x01(\bR\x05force\x12(\n" +
 	"\x06format\x18\r \x01(\x0e2\x10.skein.v1.FormatR\x06format\x12!\n" +
-	"\fif_unchanged\x18\x0e \x01(\bR\vifUnchanged\x12+\n" +
+	"\fif_unchanged\x18\x0e \x01(\bR\vifUnchanged\x12\x1d\n" +
+	"\n" +
+	"file_lines\x18\x0f \x03(\x05R\tfileLines\x12+\n" +
 	"\x11enforce_namespace\x18\x10 \x01(\bR\x10enforceNamespace\x12\x14\n" +
 	"\x05allow\x18\x11 \x01(\bR\x05allow\x12+\n" +
 	"\x11allow_unsupported\x18\x12 \x01(\bR\x10allowUnsupported\x12!\n" +
 	"\fmore_follows\x18\x13 \x01(\bR\vmoreFollows\x12\x18\n" +
-	"\acopy_of\x18\x82\x01 \x01(\tR\x06copyOfJ\x04\b\x0f\x10\x10\"\xa2\x01\n" +
+	"\acopy_of\x18\x82\x01 \x01(\tR\x06copyOf\"\xa2\x01\n" +
 	"\rApplyResponse\x12+\n" +
 	"\aapplied\x18\x01 \x03(\v2\x11.skein.v1.AppliedR\aapplied\x12\x1a\n" +
 	"\bdocument\x18\n" +
@@ -4429,7 +4447,7 @@ const file_skein_v1_cluster_proto_rawDesc = "" +
 	"\aapplied\x18\x01 \x01(\v2\x11.skein.v1.AppliedR\aapplied\x12/\n" +
 	"\tfollowers\x18\x02 \x03(\v2\x11.skein.v1.AppliedR\tfollowers\x12\x1a\n" +
 	"\bwarnings\x18\x03 \x03(\tR\bwarnings\x12\x1a\n" +
-	"\bdocument\x18\x04 \x01(\fR\bdocument\"\xfe\x02\n" +
+	"\bdocument\x18\x04 \x01(\fR\bdocument\"\x97\x03\n" +
 	"\rDeleteRequest\x12-\n" +
 	"\aobjects\x18\x01 \x03(\v2\x13.skein.v1.ObjectRefR\aobjects\x12\x1a\n" +
 	"\bmanifest\x18\x02 \x01(\fR\bmanifest\x12\x1a\n" +
@@ -4437,12 +4455,14 @@ const file_skein_v1_cluster_proto_rawDesc = "" +
 	"\tnamespace\x18\x04 \x01(\tR\tnamespace\x12#\n" +
 	"\rgrace_seconds\x18\x05 \x01(\x03R\fgraceSeconds\x12%\n" +
 	"\x0elabel_selector\x18\x06 \x01(\tR\rlabelSelector\x12(\n" +
-	"\x10ignore_not_found\x18\a \x01(\bR\x0eignoreNotFound\x12+\n" +
+	"\x10ignore_not_found\x18\a \x01(\bR\x0eignoreNotFound\x12\x1d\n" +
+	"\n" +
+	"file_lines\x18\b \x03(\x05R\tfileLines\x12+\n" +
 	"\x11enforce_namespace\x18\t \x01(\bR\x10enforceNamespace\x12\x1d\n" +
 	"\n" +
 	"keep_going\x18\n" +
 	" \x01(\bR\tkeepGoing\x12 \n" +
-	"\vpropagation\x18\v \x01(\tR\vpropagationJ\x04\b\b\x10\t\"\xbd\x01\n" +
+	"\vpropagation\x18\v \x01(\tR\vpropagation\"\xbd\x01\n" +
 	"\x0eDeleteResponse\x12+\n" +
 	"\adeleted\x18\x01 \x03(\v2\x11.skein.v1.AppliedR\adeleted\x12-\n" +
 	"\bfailures\x18\x02 \x03(\v2\x11.skein.v1.FailureR\bfailures\x12\x1a\n" +

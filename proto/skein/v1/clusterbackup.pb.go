@@ -1816,7 +1816,7 @@ type PutBackupScheduleRequest struct {
 	// rejects the request, instead of deleting the backups that the tiers would keep.
 	Retention *BackupRetention `protobuf:"bytes,40,opt,name=retention,proto3" json:"retention,omitempty"`
 	// Whether the user chose the period for which every backup is kept. If false, a replaced schedule
-	// keeps its period. Clients up to 0.5.0 omit the field, and send 30 days by default.
+	// keeps its period. If absent, the period can only grow.
 	KeepChosen *bool `protobuf:"varint,80,opt,name=keep_chosen,json=keepChosen,proto3,oneof" json:"keep_chosen,omitempty"`
 	// The share of the packs that the weekly check reads; 0 disables it. If absent, the setting is kept.
 	CheckPercent   *int32 `protobuf:"varint,81,opt,name=check_percent,json=checkPercent,proto3,oneof" json:"check_percent,omitempty"`
