@@ -58,7 +58,7 @@ var messageSearches = map[string]string{
 	"(*agent/api/connect.ClusterHandler).toApply":              "strips the note about the whole request",
 	"(*agent/store/internal/reject.List).Err":                  "strips the note about the whole request",
 	"agent/store/internal/reject.Cause":                        "strips the note about the whole request",
-	"cli/internal/wait.verdict":                                "adds the object's name unless an older node has already included it",
+	"cli/internal/wait.verdict":                                "adds the object's name unless the message includes it",
 	"cli/cmd/run.removedJobError":                              "strips the note that the Job is kept, which nodes add for every awaited object",
 	"(*cli/internal/output.Progress).print":                    "adds the object's name unless the line names another object",
 	"agent/api/kube.invalidField":                              "adds the words that Kubernetes uses for an immutable field",
@@ -71,9 +71,6 @@ var messageSearches = map[string]string{
 
 	// The user supplies the text to search for.
 	"(agent/api/dashboard.eventQuery).matches": "the filter of the Events page",
-
-	// Builds with stored format 4 store this value as text.
-	"agent/object/core.blockInText": "the reason that an eviction is blocked",
 }
 
 // Names of the fields and methods that provide messages.

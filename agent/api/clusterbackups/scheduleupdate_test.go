@@ -48,6 +48,7 @@ func TestShorterRetentionIsReviewed(t *testing.T) {
 	t.Parallel()
 	w := start(t)
 	req := serveScheduleBucket(t, w)
+	req.KeepChosen = new(true)
 	req.KeepSeconds = 6 * 60
 	if _, notices := w.putSchedule(req); !strings.Contains(notices, "runs every 60m; m means minutes") {
 		t.Errorf("--keep 6m for an hourly schedule: got the notices %q", notices)

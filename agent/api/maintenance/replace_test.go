@@ -75,7 +75,6 @@ func TestReplacementPlan(t *testing.T) {
 }
 
 func TestReplacementWaitsUntilTheProcessIsKnown(t *testing.T) {
-	t.Parallel()
 	w, c := newWorld(t)
 	withOldProcess(w).MirrorProcessUnknown = true
 

@@ -14,8 +14,12 @@ import (
 	"github.com/skein-dev/skein/agent/api/images"
 	"github.com/skein-dev/skein/agent/api/peer"
 	"github.com/skein-dev/skein/agent/api/streaming"
+	"github.com/skein-dev/skein/internal/protocol/compat"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
+
+// thisFormat is the format that a node of this build reports when it joins.
+var thisFormat = fmt.Sprint(compat.Format)
 
 func TestRemovedRequiresQuorum(t *testing.T) {
 	w := apitest.New(t)
@@ -42,7 +46,7 @@ func FuzzEnroll(f *testing.F) {
 	f.Add([]byte{0x30, 0x2a, 0x30, 0x05, 0x06, 0x03, 0x2b, 0x65, 0x70, 0x03, 0x21, 0x00}, "../n1", "0.0.0.0:0", "")
 	f.Fuzz(func(t *testing.T, public []byte, name, addr, token string) {
 		w := peer.New(&backend.Server{Cfg: backend.Config{Name: "n1", Consensus: apitest.NewConsensus()}}, nil, nil)
-		res, err := w.Enroll(t.Context(), &skeinv1.JoinRequest{PublicKey: public, Name: name, Advertise: addr, Token: token})
+		res, err := w.Enroll(t.Context(), &skeinv1.JoinRequest{PublicKey: public, Name: name, Advertise: addr, Token: token, FormatVersion: thisFormat})
 		if err == nil || res != nil {
 			t.Fatalf("Enroll() of %q succeeded, want an error", name)
 		}
@@ -57,7 +61,7 @@ func peerServer(w *apitest.World) *peer.Server {
 	return peer.New(w.Backend, streaming.New(w.Backend), images.New(w.Backend))
 }
 
-func TestJoinDependsOnTheRanges(t *testing.T) {
+func TestJoinDependsOnTheFormatAndTheRanges(t *testing.T) {
 	w := apitest.New(t)
 	token, err := w.Server.Issue(t.Context(), &skeinv1.CreateTokenRequest{})
 	if err != nil {
@@ -74,19 +78,22 @@ func TestJoinDependsOnTheRanges(t *testing.T) {
 		}
 		return err
 	}
-	if err := join("old", ""); err != nil {
-		t.Errorf("an earlier release cannot join a cluster with the default ranges: %v", err)
+	for _, format := range []string{"", fmt.Sprint(compat.PreviousFormat - 1)} {
+		if err := join("too-old", format); !backend.HasCode(err, connect.CodeInvalidArgument) {
+			t.Errorf("a node with the format %q joins: got %v, want a permanent refusal", format, err)
+		}
 	}
+	if err := join("n2", fmt.Sprint(compat.PreviousFormat)); err != nil {
+		t.Errorf("a node of the previous release cannot join: %v", err)
+	}
+
 	w.UseRanges("172.24.16.0/20", "172.28.0.0/16")
-	if err := join("too-old", ""); !backend.HasCode(err, connect.CodeInvalidArgument) {
-		t.Errorf("an earlier release joins a cluster with other ranges: got %v, want a permanent refusal", err)
-	}
 	for i := 3; i <= 15; i++ {
-		if err := join(fmt.Sprint("n", i), "13"); err != nil {
+		if err := join(fmt.Sprint("n", i), thisFormat); err != nil {
 			t.Fatal(err)
 		}
 	}
-	if err := join("n16", "13"); err == nil || !strings.Contains(err.Error(), "no addresses left") {
+	if err := join("n16", thisFormat); err == nil || !strings.Contains(err.Error(), "no addresses left") {
 		t.Errorf("a node joins a full Pod range: got %v, want no addresses left", err)
 	}
 }

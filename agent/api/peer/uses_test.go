@@ -32,7 +32,7 @@ func joinRequest(t *testing.T, name, token string) *skeinv1.JoinRequest {
 	if err != nil {
 		t.Fatal(err)
 	}
-	return &skeinv1.JoinRequest{Name: name, Token: token, PublicKey: der, Advertise: "192.0.2.9:7373"}
+	return &skeinv1.JoinRequest{Name: name, Token: token, PublicKey: der, Advertise: "192.0.2.9:7373", FormatVersion: thisFormat}
 }
 
 func createToken(t *testing.T, w *apitest.World, req *skeinv1.CreateTokenRequest) *skeinv1.CreateTokenResponse {

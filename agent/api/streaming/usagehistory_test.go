@@ -20,29 +20,25 @@ import (
 	"github.com/skein-dev/skein/proto/skein/v1/skeinv1connect"
 )
 
-// historyPeers has a dead node n2, a node n3 with a history, and a node n4 of an earlier release.
+// historyPeers has a dead node n2 and a node n3 with a history.
 type historyPeers struct{ gossipPeers }
 
-func (historyPeers) Inside(node string) skeinv1connect.InsidePeerServiceClient {
-	return historyPeer{node: node}
+func (historyPeers) Inside(string) skeinv1connect.InsidePeerServiceClient {
+	return historyPeer{}
 }
 
 type historyPeer struct {
 	skeinv1connect.InsidePeerServiceClient
-	node string
 }
 
-func (p historyPeer) NodeUsageHistory(context.Context, *skeinv1.NodeUsageHistoryRequest) (*skeinv1.UsageHistoryResponse, error) {
-	if p.node == "n4" {
-		return nil, connect.NewError(connect.CodeUnimplemented, "")
-	}
+func (historyPeer) NodeUsageHistory(context.Context, *skeinv1.NodeUsageHistoryRequest) (*skeinv1.UsageHistoryResponse, error) {
 	return &skeinv1.UsageHistoryResponse{CpuMilli: []float64{10, 20, math.NaN(), math.NaN()}}, nil
 }
 
 func TestUsageHistoryAddsNodes(t *testing.T) {
 	w := apitest.New(t)
 	w.Server.Cfg.Peers = historyPeers{}
-	for _, node := range []string{"n2", "n3", "n4"} {
+	for _, node := range []string{"n2", "n3"} {
 		w.Put(peer.NewNode(node, "f", netip.MustParseAddrPort("192.0.2.2:7373"), node, time.Now()))
 	}
 	w.Put(&corev1.Pod{ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: "web", UID: "pod", Labels: map[string]string{"app": "web"}}})
@@ -63,7 +59,7 @@ func TestUsageHistoryAddsNodes(t *testing.T) {
 	if diff := cmp.Diff([]float64{11, 20, 3, math.NaN()}, got.GetCpuMilli()[:4], cmpopts.EquateNaNs()); diff != "" {
 		t.Errorf("CPU (-want +got):\n%s", diff)
 	}
-	want := []string{"usage on node n2 is not included: the node is down", "usage on node n4 is not included: its version of skein keeps no history"}
+	want := []string{"usage on node n2 is not included: the node is down"}
 	if diff := cmp.Diff(want, got.GetNotices()); diff != "" {
 		t.Errorf("notices (-want +got):\n%s", diff)
 	}

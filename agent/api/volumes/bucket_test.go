@@ -11,26 +11,22 @@ import (
 	"github.com/skein-dev/skein/proto/skein/v1/skeinv1connect"
 )
 
-// olderNode acts like a node with an older build, which backs up only the first volume of a
-// request.
-type olderNode struct{ backend.Backups }
+// storingNode reports a backup for every request.
+type storingNode struct{ backend.Backups }
 
-func (olderNode) Store(_ context.Context, req *skeinv1.StoreVolumeRequest) (*skeinv1.StoreVolumeResponse, error) {
-	return &skeinv1.StoreVolumeResponse{Backup: &skeinv1.StoredBackup{Id: req.GetId(), Volume: req.GetSource().GetVolume()}}, nil
+func (storingNode) Store(_ context.Context, req *skeinv1.StoreVolumeRequest) (*skeinv1.StoreVolumeResponse, error) {
+	return &skeinv1.StoreVolumeResponse{Backup: &skeinv1.StoredBackup{Id: req.GetId()}}, nil
 }
 
-func TestOlderNodeBacksUpGroupSequentially(t *testing.T) {
+func TestNodeReceivesNoIdentityForABackup(t *testing.T) {
 	w := apitest.New(t)
-	w.Server.Cfg.Backups = olderNode{}
+	w.Server.Cfg.Backups = storingNode{}
 	other := &skeinv1.StoreVolumeRequest{Source: &skeinv1.BackupSource{Volume: "v2"}, Target: &skeinv1.BackupTarget{Identity: "AGE-SECRET-KEY-1X"}}
-	out, err := w.Server.StoreVolume(t.Context(), w.Server.Cfg.Name, &skeinv1.StoreVolumeRequest{
+	_, err := w.Server.StoreVolume(t.Context(), w.Server.Cfg.Name, &skeinv1.StoreVolumeRequest{
 		Id: "id", Source: &skeinv1.BackupSource{Volume: "v1"}, Others: []*skeinv1.StoreVolumeRequest{other},
 	})
-	if err != nil || len(out.GetOthers()) != 1 || len(out.GetNotices()) != 1 {
-		t.Fatalf("StoreVolume() = %v, %v; want one other backup and one notice", out, err)
-	}
-	if b := out.GetOthers()[0].GetBackup(); b.GetVolume() != "v2" || b.GetId() != "id" {
-		t.Errorf("the other backup is %v, want volume v2 with the same ID", b)
+	if err != nil {
+		t.Fatal(err)
 	}
 	if other.GetTarget().GetIdentity() != "" {
 		t.Error("the node received the identity of the other claim")

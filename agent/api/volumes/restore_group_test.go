@@ -35,7 +35,6 @@ type fakeNode struct {
 	bucket      map[string]*skeinv1.StoredBackup // by prefix
 	related     []string
 	diskPercent int64
-	oldBuild    bool
 	class       string // of the claims in the backup
 	// The ledger's answers before and after the files are written.
 	noRoomBefore, noRoomAfter string
@@ -58,9 +57,7 @@ func (n *fakeNode) Fill(_ context.Context, start *skeinv1.FillVolumeStart, archi
 func (n *fakeNode) Archive(_ context.Context, _ *skeinv1.BackupSource, _ io.Writer, others ...*skeinv1.BackupSource) (*skeinv1.SavedVolume, error) {
 	out := &skeinv1.SavedVolume{}
 	for _, src := range others {
-		if !n.oldBuild {
-			out.Others = append(out.Others, &skeinv1.SavedClaim{Claim: src.GetClaim()})
-		}
+		out.Others = append(out.Others, &skeinv1.SavedClaim{Claim: src.GetClaim()})
 	}
 	return out, nil
 }
@@ -257,20 +254,18 @@ func TestRestoreWithPodOnLostNode(t *testing.T) {
 
 func TestSaveGroup(t *testing.T) {
 	for name, tt := range map[string]struct {
-		group, oldBuild bool
-		others          int
-		notice          string
+		group  bool
+		others int
+		notice string
 	}{
-		"group":      {group: true, others: 1},
-		"only":       {notice: "also use wal"},
-		"older node": {group: true, oldBuild: true, notice: "older version"},
+		"group": {group: true, others: 1},
+		"only":  {notice: "also use wal"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			w := newRestoreWorld(t)
 			if _, err := w.restoreFile(&skeinv1.RestoreVolumeStart{Claim: "data", Group: true}, tables); err != nil {
 				t.Fatal(err)
 			}
-			w.oldBuild = tt.oldBuild
 			saved, err := w.server.WriteArchive(t.Context(), &skeinv1.SaveVolumeRequest{Claim: "data", Group: tt.group}, io.Discard)
 			if err != nil || len(saved.GetOthers()) != tt.others || !hasNotice(saved.GetNotices(), tt.notice) || tt.notice == "" && len(saved.GetNotices()) > 0 {
 				t.Errorf("WriteArchive() = %v, %v; want the other claim either saved or named in a notice", saved, err)

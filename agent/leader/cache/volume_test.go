@@ -16,38 +16,6 @@ import (
 	"github.com/skein-dev/skein/consensus/state"
 )
 
-func TestLegacyComposeClaimReservationFollowsNamespace(t *testing.T) {
-	t.Parallel()
-	claim := &corev1.PersistentVolumeClaim{ObjectMeta: metav1.ObjectMeta{
-		Namespace: "shop", Name: "db", UID: "claim",
-		Labels: map[string]string{"app.kubernetes.io/part-of": "shop", "app.kubernetes.io/component": "data"},
-	}}
-	claim.Spec.Resources.Requests = corev1.ResourceList{corev1.ResourceStorage: resource.MustParse("10Gi")}
-	plain := &corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: "shop", UID: "namespace"}}
-	project := plain.DeepCopy()
-	project.Annotations = map[string]string{"com.docker.compose.project.config_files": "compose.yaml"}
-
-	c := New(slog.New(slog.DiscardHandler), time.Now)
-	for _, step := range []struct {
-		name string
-		put  object.Object
-		want int64
-	}{
-		{"claim before its namespace", claim, 10 << 30},
-		{"namespace becomes a project", project, 0},
-		{"claim is applied again", claim, 0},
-		{"namespace is not a project", plain, 10 << 30},
-	} {
-		c.apply(state.Batch{Puts: []*state.Row{objecttest.Row(t, step.put, 1)}})
-		if got := c.Claims[object.KeyOf(claim)].Size; got != step.want {
-			t.Errorf("%s: reserved %d bytes, want %d", step.name, got, step.want)
-		}
-		if got := c.unboundClaimView(claim).Size; got != step.want {
-			t.Errorf("%s: a new volume needs %d bytes, want %d", step.name, got, step.want)
-		}
-	}
-}
-
 func TestUnsizedDirectoryCountsOnlyItsData(t *testing.T) {
 	t.Parallel()
 	claim := &corev1.PersistentVolumeClaim{ObjectMeta: metav1.ObjectMeta{
