@@ -108,7 +108,7 @@ func (r *ServingRenewer) Run(ctx context.Context) error {
 			changed = r.cfg.Changed
 			timer.Reset(maxSleep)
 		} else {
-			// This is normal while the cluster has no leader, or a leader with an older build.
+			// This is normal while the cluster has no leader.
 			r.cfg.Logger.Debug("serving certificate is not current", "err", err, "retry", retry)
 			timer.Reset(retry)
 			retry = min(2*retry, maxServingRetry)

@@ -228,12 +228,9 @@ func TestOwnerCannotDisplaceOthers(t *testing.T) {
 func TestOutagePagesReload(t *testing.T) {
 	t.Parallel()
 	g := new(Gate)
-	old, _ := redeem(g, g.NewLink("a", roundTripFunc(func(*http.Request) (*http.Response, error) {
-		return &http.Response{StatusCode: http.StatusNotFound, Body: http.NoBody}, nil
-	})))
 	b := signIn(t, g, "a")
 	for want, w := range map[page]*httptest.ResponseRecorder{
-		pageUnreachable: b.do(http.MethodGet, "down", ""), pageNoVoter: b.do(http.MethodGet, "isolated", ""), pageOldLeader: old.do(http.MethodGet, "", ""),
+		pageUnreachable: b.do(http.MethodGet, "down", ""), pageNoVoter: b.do(http.MethodGet, "isolated", ""),
 	} {
 		if !strings.Contains(w.Body.String(), want.title) || w.Header().Get("Refresh") == "" {
 			t.Errorf("got %v %s, want a page %q that reloads", w.Header(), w.Body, want.title)

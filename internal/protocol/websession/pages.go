@@ -17,7 +17,6 @@ var (
 	pageEnded       = page{"Your session has ended", `<p>The session or its token has expired, the token was revoked, or the agent has restarted.</p>` + signInAgain}
 	pageCrossOrigin = page{"Request refused", `<p>The request came from another site.</p>`}
 	pageNoVoter     = page{"No voter is reachable", `<p>This page reloads until the node reaches a voter. To see which nodes are down, run this command:</p><pre>skein status</pre>`}
-	pageOldLeader   = page{"The leader runs an earlier version", `<p>This page reloads until the leader is upgraded.</p>`}
 	pageUnreachable = page{"The node is not responding", `<p>This page reloads until the node is back. To use another node, run this command:</p>` +
 		`<pre>skein open --server https://HOST:7373</pre>`}
 )

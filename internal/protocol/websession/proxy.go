@@ -13,7 +13,6 @@ import (
 var (
 	errUnauthenticated = errors.New("the API rejected the credential")
 	errNoVoter         = errors.New("no voter is reachable")
-	errOldLeader       = errors.New("the leader has no dashboard")
 )
 
 // proxy sends a request to the dashboard. base is the session's path.
@@ -38,8 +37,6 @@ func (g *Gate) proxy(w http.ResponseWriter, r *http.Request, s *grant, base stri
 			case strings.HasPrefix(resp.Header.Get("Content-Type"), "text/html"): // the dashboard explains its own failures
 			case status == http.StatusServiceUnavailable && r.Method == http.MethodGet:
 				return errNoVoter
-			case status == http.StatusNotFound && target == PathDashboard:
-				return errOldLeader
 			}
 			if to := resp.Header.Get("Location"); strings.HasPrefix(to, "/") {
 				resp.Header.Set("Location", base+strings.TrimLeft(to, "/"))
@@ -58,14 +55,11 @@ func (g *Gate) proxy(w http.ResponseWriter, r *http.Request, s *grant, base stri
 				return
 			}
 			w.Header().Set("Refresh", "3")
-			switch {
-			case errors.Is(err, errNoVoter):
+			if errors.Is(err, errNoVoter) {
 				writePage(w, http.StatusServiceUnavailable, pageNoVoter)
-			case errors.Is(err, errOldLeader):
-				writePage(w, http.StatusServiceUnavailable, pageOldLeader)
-			default:
-				writePage(w, http.StatusBadGateway, pageUnreachable)
+				return
 			}
+			writePage(w, http.StatusBadGateway, pageUnreachable)
 		},
 	}
 	proxy.ServeHTTP(w, r)

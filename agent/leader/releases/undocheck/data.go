@@ -175,7 +175,7 @@ func (c *Checker) allowsUndo(h *history.Copy, entry *storage.ReleaseClaim) bool 
 }
 
 // returnsAsFile reports whether a claim holds only a local file that a release has edited, and has no
-// usable snapshot. Such a claim does not prevent an undo with data. Older clients replace its volume.
+// usable snapshot. Such a claim does not prevent an undo with data.
 func (c *Checker) returnsAsFile(h *history.Copy, t *target, name string) bool {
 	claim := t.saved.Find(release.Ref{Kind: object.KindPersistentVolumeClaim, Name: name})
 	if claim == nil || !plan.FileOf(claim).Single || !write.FilesDiffer(claim, t.live) {
