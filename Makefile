@@ -389,7 +389,7 @@ lab-year: docker-hosts ## Take WordPress and MediaWiki from Docker through updat
 	TAGS=lab,hosts VERBOSE=1 $(LAB_TEST) '^TestYear$$'
 
 .PHONY: lab-rehearsals
-lab-rehearsals: test-deps build images hosts-image .cache/commit/d427d31d/skeind ## Try versions of Gitea, WordPress, MediaWiki and small programs on host directories, with 10 power cuts
+lab-rehearsals: test-deps build images hosts-image ## Try versions of Gitea, WordPress, MediaWiki and small programs on host directories, with 10 power cuts
 	bash agent/lab/images/year.sh $(CACHE)/year-images
 	bash agent/lab/images/gitea.sh $(CACHE)/gitea-images
 	bash agent/lab/hosts/packages.sh bin/test-packages current
@@ -414,7 +414,7 @@ MOVE_MB ?= 20
 
 # The skipped tests have similar names, but need no hosts.
 .PHONY: lab-move
-lab-move: docker-hosts .cache/commit/d427d31d/skeind .cache/commit/1640d22f/skeind ## Move projects from a real Docker engine and back, with an interruption in each phase; RUN selects tests
+lab-move: docker-hosts .cache/commit/1640d22f/skeind ## Move projects from a real Docker engine and back, with an interruption in each phase; RUN selects tests
 	bash agent/lab/hosts/packages.sh bin/test-packages 1640d22f
 	TAGS=lab,hosts VERBOSE=1 JOBS=$${JOBS:-2} SKIP='^TestMove(dTag|FromDockerHost)$$' $(LAB_TEST) '^TestMove$(RUN)' -move-mb $(MOVE_MB)
 
