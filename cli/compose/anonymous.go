@@ -8,6 +8,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"github.com/skein-dev/skein/cli/internal/apifields"
 	"github.com/skein-dev/skein/internal/project/mountopts"
 )
 
@@ -112,7 +113,7 @@ func RenewAnonymousVolumes(spec, annotations map[string]any) {
 	volumes, _ := spec["volumes"].([]any)
 	for i, volume := range volumes {
 		if name, _ := nestedObject(volume)["name"].(string); options[name].PerReplica {
-			volumes[i] = encode(corev1.Volume{Name: name, VolumeSource: ephemeralVolume()})
+			volumes[i] = apifields.Encode(corev1.Volume{Name: name, VolumeSource: ephemeralVolume()})
 		}
 	}
 }

@@ -13,6 +13,7 @@ import (
 	"github.com/compose-spec/compose-go/v2/types"
 	corev1 "k8s.io/api/core/v1"
 
+	"github.com/skein-dev/skein/cli/internal/apifields"
 	"github.com/skein-dev/skein/internal/project/inplace"
 	"github.com/skein-dev/skein/internal/project/mountopts"
 )
@@ -289,7 +290,7 @@ func (c *converter) addClaim(want claimSpec) (name string, added bool) {
 
 // sizedClaim returns spec with a size. The access mode defaults to that of a local volume.
 func sizedClaim(spec corev1.PersistentVolumeClaimSpec, size string) corev1.PersistentVolumeClaimSpec {
-	spec.Resources.Requests = corev1.ResourceList{corev1.ResourceStorage: quantity(size)}
+	spec.Resources.Requests = corev1.ResourceList{corev1.ResourceStorage: apifields.Quantity(size)}
 	if spec.AccessModes == nil {
 		spec.AccessModes = []corev1.PersistentVolumeAccessMode{corev1.ReadWriteOnce}
 	}
@@ -318,7 +319,7 @@ func (c *converter) nfsClaim(key string, options types.Options) string {
 	modes := []corev1.PersistentVolumeAccessMode{corev1.ReadWriteMany}
 	volume := &corev1.PersistentVolume{ObjectMeta: c.meta(c.namespace+"-"+name, nil), Spec: corev1.PersistentVolumeSpec{
 		AccessModes:  modes,
-		Capacity:     corev1.ResourceList{corev1.ResourceStorage: quantity(claimSize)},
+		Capacity:     corev1.ResourceList{corev1.ResourceStorage: apifields.Quantity(claimSize)},
 		ClaimRef:     &corev1.ObjectReference{Namespace: c.namespace, Name: name},
 		MountOptions: rest,
 	}}

@@ -6,6 +6,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
+	"github.com/skein-dev/skein/cli/internal/apifields"
 	"github.com/skein-dev/skein/internal/project/autoupdate"
 	"github.com/skein-dev/skein/internal/project/depgraph"
 )
@@ -62,7 +63,7 @@ func (c *converter) linkDependencies() {
 
 // templateVersion returns the values whose change restarts the dependents of a workload.
 func (c *converter) templateVersion(workload *draft, template *corev1.PodTemplateSpec) []any {
-	return c.keyed(workload.service, encode(template), c.mountedData(workload))
+	return c.keyed(workload.service, apifields.Encode(template), c.mountedData(workload))
 }
 
 func (c *converter) annotateDependencies() {

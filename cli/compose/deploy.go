@@ -8,6 +8,8 @@ import (
 	appsv1 "k8s.io/api/apps/v1"
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/util/intstr"
+
+	"github.com/skein-dev/skein/cli/internal/apifields"
 )
 
 // resources returns the limits and requests of a container. As in Docker, setting a limit does not
@@ -45,7 +47,7 @@ func (p *pod) resources(s types.ServiceConfig) corev1.ResourceRequirements {
 	out := corev1.ResourceRequirements{Limits: resourceList(cpu, memory), Requests: resourceList(weight, reserved)}
 	for name := range out.Limits {
 		if _, requested := out.Requests[name]; !requested {
-			out.Requests[name] = quantity("0")
+			out.Requests[name] = apifields.Quantity("0")
 		}
 	}
 	return out
@@ -55,10 +57,10 @@ func (p *pod) resources(s types.ServiceConfig) corev1.ResourceRequirements {
 func resourceList(cpu float64, memory types.UnitBytes) corev1.ResourceList {
 	list := corev1.ResourceList{}
 	if cpu > 0 {
-		list[corev1.ResourceCPU] = quantity(strconv.Itoa(int(math.Ceil(cpu*1000))) + "m")
+		list[corev1.ResourceCPU] = apifields.Quantity(strconv.Itoa(int(math.Ceil(cpu*1000))) + "m")
 	}
 	if memory > 0 {
-		list[corev1.ResourceMemory] = quantity(formatBytes(memory))
+		list[corev1.ResourceMemory] = apifields.Quantity(formatBytes(memory))
 	}
 	return list
 }

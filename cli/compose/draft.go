@@ -7,6 +7,8 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime/schema"
+
+	"github.com/skein-dev/skein/cli/internal/apifields"
 )
 
 // An apiObject is a pointer to an object of the Kubernetes API, such as *appsv1.Deployment.
@@ -39,7 +41,7 @@ func (d *draft) ref() string { return strings.ToLower(d.kind()) + "/" + d.GetNam
 func (d *draft) runsToCompletion() bool { return d.kind() == "Job" || d.kind() == "CronJob" }
 
 func (d *draft) encode() Object {
-	return Object{Fields: encode(d.apiObject), At: d.at, Service: d.service}
+	return Object{Fields: apifields.Encode(d.apiObject), At: d.at, Service: d.service}
 }
 
 // meta returns the metadata of an object in the project's namespace.

@@ -9,11 +9,9 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/google/go-cmp/cmp"
-	appsv1 "k8s.io/api/apps/v1"
 	corev1 "k8s.io/api/core/v1"
-	"k8s.io/apimachinery/pkg/api/resource"
 
+	"github.com/skein-dev/skein/cli/internal/apifields"
 	"github.com/skein-dev/skein/internal/project/inplace"
 )
 
@@ -36,7 +34,7 @@ func TestOutputIsStable(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			record := Object{Fields: encode(&corev1.Secret{Data: map[string][]byte{recordKeyKey: []byte("fixed key")}})}
+			record := Object{Fields: apifields.Encode(&corev1.Secret{Data: map[string][]byte{recordKeyKey: []byte("fixed key")}})}
 			record.Fields["kind"] = "Secret"
 			record.Fields["metadata"] = object{"name": RecordName}
 			outdated := Object{Fields: object{"kind": "ConfigMap", "metadata": object{"name": "motd"}}}
@@ -70,28 +68,6 @@ func inspectStable(_ context.Context, requests []ImageRequest) (map[string]*Imag
 		images[r.Service] = image
 	}
 	return images, nil
-}
-
-func TestEncode(t *testing.T) {
-	t.Parallel()
-	for name, tt := range map[string]struct {
-		value any
-		want  object
-	}{
-		"zero structs":         {&appsv1.DaemonSet{}, object{}},
-		"struct of empty maps": {corev1.Container{Name: "a", Resources: corev1.ResourceRequirements{Limits: corev1.ResourceList{}}}, object{"name": "a"}},
-		"pointer to a struct":  {corev1.VolumeSource{EmptyDir: &corev1.EmptyDirVolumeSource{}}, object{"emptyDir": object{}}},
-		"pointer to zero":      {corev1.SecurityContext{RunAsUser: new(int64(0))}, object{"runAsUser": 0}},
-		"required field":       {corev1.Sysctl{Name: "a"}, object{"name": "a", "value": ""}},
-		"empty variable":       {corev1.EnvVar{Name: "A"}, object{"name": "A", "value": ""}},
-		"empty file":           {&corev1.Secret{Data: map[string][]byte{"a": nil}}, object{"data": object{"a": ""}}},
-		"spelled quantity":     {corev1.EmptyDirVolumeSource{SizeLimit: new(quantity("1.5Gi"))}, object{"sizeLimit": "1.5Gi"}},
-		"computed quantity":    {corev1.EmptyDirVolumeSource{SizeLimit: resource.NewQuantity(2048, resource.BinarySI)}, object{"sizeLimit": "2Ki"}},
-	} {
-		if diff := cmp.Diff(tt.want, encode(tt.value)); diff != "" {
-			t.Errorf("%s (-want +got):\n%s", name, diff)
-		}
-	}
 }
 
 func TestValuesThatTheAPITypesCannotHold(t *testing.T) {

@@ -5,7 +5,6 @@ import (
 	"crypto/sha256"
 	"encoding/json"
 	"fmt"
-	"reflect"
 	"regexp"
 	"slices"
 	"strings"
@@ -15,6 +14,8 @@ import (
 	"github.com/compose-spec/compose-go/v2/types"
 	"go.yaml.in/yaml/v3"
 	corev1 "k8s.io/api/core/v1"
+
+	"github.com/skein-dev/skein/cli/internal/apifields"
 )
 
 // A value is private unless the Compose files spell it out. That covers .env, env_file and the
@@ -207,7 +208,7 @@ func (p *pod) privateConfig(source, configMap string, defined types.FileObjectCo
 // valuesSecret adds a Secret whose name is prefix and a keyed hash of data, and returns that name. A
 // changed value therefore changes the Pod template, and an earlier template keeps its values.
 func (c *converter) valuesSecret(at, prefix string, data map[string][]byte) string {
-	name := c.keyedName(prefix, encodeValue(reflect.ValueOf(data)))
+	name := c.keyedName(prefix, apifields.EncodeValue(data))
 
 	if id := secretKind.kind + "/" + name; !c.objects[id] {
 		c.objects[id] = true

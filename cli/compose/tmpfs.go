@@ -8,6 +8,7 @@ import (
 	"github.com/compose-spec/compose-go/v2/types"
 	corev1 "k8s.io/api/core/v1"
 
+	"github.com/skein-dev/skein/cli/internal/apifields"
 	"github.com/skein-dev/skein/internal/project/mountopts"
 )
 
@@ -30,7 +31,7 @@ func sizeToQuantity(text string) string {
 func (p *pod) memoryVolume(name, size string) string {
 	empty := &corev1.EmptyDirVolumeSource{Medium: corev1.StorageMediumMemory}
 	if size != "" {
-		empty.SizeLimit = new(quantity(size))
+		empty.SizeLimit = new(apifields.Quantity(size))
 	}
 	return p.volume(name, corev1.VolumeSource{EmptyDir: empty})
 }

@@ -3,11 +3,11 @@ package create
 import (
 	"connectrpc.com/connect/v2"
 	"github.com/urfave/cli/v2"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/skein-dev/skein/cli/internal/clierr"
 	"github.com/skein-dev/skein/cli/internal/cmdutil"
 	"github.com/skein-dev/skein/cli/internal/resource"
-	"github.com/skein-dev/skein/cli/internal/spec"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
@@ -57,7 +57,7 @@ func createPool(s *cmdutil.Session, c *cli.Context) error {
 	if c.Bool("translated") {
 		poolSpec["translated"] = true
 	}
-	pool := map[string]any{"apiVersion": "skein.dev/v1", "kind": "AddressPool", "metadata": spec.Meta{Name: name}, "spec": poolSpec}
+	pool := map[string]any{"apiVersion": "skein.dev/v1", "kind": "AddressPool", "metadata": metav1.ObjectMeta{Name: name}, "spec": poolSpec}
 	data, err := providerData(s, c)
 	if err != nil {
 		return err
@@ -67,7 +67,7 @@ func createPool(s *cmdutil.Session, c *cli.Context) error {
 	}
 	secret := newSecret("", data)
 	secret.APIVersion = "v1"
-	secret.Metadata = spec.Meta{Name: "addresspool-" + name, Namespace: systemNamespace}
+	secret.Metadata = metav1.ObjectMeta{Name: "addresspool-" + name, Namespace: systemNamespace}
 	provider["secret"] = secret.Metadata.Name
 	if err := checkLeftoverSecret(s, c, name, secret.Metadata.Name); err != nil {
 		return err
@@ -76,7 +76,7 @@ func createPool(s *cmdutil.Session, c *cli.Context) error {
 	if missing, err := needsSystemNamespace(s, c); err != nil {
 		return err
 	} else if missing {
-		items = append([]any{dataObject{APIVersion: "v1", Kind: "Namespace", Metadata: spec.Meta{Name: systemNamespace}}}, items...)
+		items = append([]any{dataObject{APIVersion: "v1", Kind: "Namespace", Metadata: metav1.ObjectMeta{Name: systemNamespace}}}, items...)
 	}
 	return createObject(s, c, "addresspool", map[string]any{"apiVersion": "v1", "kind": "List", "items": items})
 }

@@ -2,6 +2,7 @@ package create
 
 import (
 	"github.com/urfave/cli/v2"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/skein-dev/skein/cli/internal/cmdutil"
 	"github.com/skein-dev/skein/cli/internal/spec"
@@ -22,7 +23,7 @@ skein -n shop create pvc media --size 200Gi`,
 				return err
 			}
 			return createObject(s, c, "persistentvolumeclaim", map[string]any{
-				"apiVersion": "v1", "kind": "PersistentVolumeClaim", "metadata": spec.Meta{Name: name, Namespace: c.String("namespace")},
+				"apiVersion": "v1", "kind": "PersistentVolumeClaim", "metadata": metav1.ObjectMeta{Name: name, Namespace: c.String("namespace")},
 				"spec": map[string]any{
 					"accessModes": []string{"ReadWriteOnce"}, "resources": map[string]any{"requests": map[string]string{"storage": c.String("size")}},
 				},

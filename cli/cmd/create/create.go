@@ -3,9 +3,9 @@ package create
 
 import (
 	"github.com/urfave/cli/v2"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/skein-dev/skein/cli/internal/cmdutil"
-	"github.com/skein-dev/skein/cli/internal/spec"
 )
 
 func NewCommand(s *cmdutil.Session) *cli.Command {
@@ -150,7 +150,7 @@ func immutableFlag() cli.Flag {
 type dataObject struct {
 	APIVersion string            `json:"apiVersion"`
 	Kind       string            `json:"kind"`
-	Metadata   spec.Meta         `json:"metadata"`
+	Metadata   metav1.ObjectMeta `json:"metadata"`
 	Type       string            `json:"type,omitempty"`
 	Immutable  bool              `json:"immutable,omitempty"`
 	Data       any               `json:"data,omitempty"`       // map[string]string, or map[string][]byte for a Secret

@@ -7,6 +7,8 @@ import (
 	"strings"
 
 	"github.com/urfave/cli/v2"
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/skein-dev/skein/cli/internal/client"
 	"github.com/skein-dev/skein/cli/internal/clierr"
@@ -49,7 +51,8 @@ func createJob(s *cmdutil.Session, c *cli.Context) error {
 	case image != "" && from != "":
 		return clierr.Usage("usage: "+clierr.UsageLine(c.Command), "--image and --from cannot be used together")
 	case image != "":
-		document, err := spec.NewJob(c, spec.Container{Name: c.Args().First(), Image: image, Command: s.Trailing}, nil, nil, nil)
+		meta := metav1.ObjectMeta{Name: c.Args().First(), Namespace: c.String("namespace")}
+		document, err := spec.Marshal(spec.NewJob(meta, corev1.Container{Name: meta.Name, Image: image, Command: s.Trailing}, nil))
 		if err != nil {
 			return err
 		}

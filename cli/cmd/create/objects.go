@@ -10,6 +10,9 @@ import (
 
 	"connectrpc.com/connect/v2"
 	"github.com/urfave/cli/v2"
+	batchv1 "k8s.io/api/batch/v1"
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/skein-dev/skein/cli/internal/clierr"
 	"github.com/skein-dev/skein/cli/internal/cmdutil"
@@ -50,32 +53,43 @@ func createDeployment(s *cmdutil.Session, c *cli.Context) error {
 	case len(images) > 1 && len(s.Trailing) > 0:
 		return clierr.Usage(`use a manifest instead; omit the command and add "--dry-run -o yaml" to generate one`, "a command cannot be used with more than one --image")
 	}
-	labels := map[string]string{"app": name}
-	object := spec.Deployment{
-		APIVersion: "apps/v1", Kind: "Deployment", Metadata: spec.Meta{Name: name, Namespace: c.String("namespace"), Labels: labels},
-		Spec: spec.DeploymentSpec{Replicas: c.Int("replicas"), Selector: spec.Selector{MatchLabels: labels}, Template: spec.PodTemplate{Metadata: spec.Meta{Labels: labels}}},
-	}
+
+	var pod corev1.PodSpec
 	for _, image := range images {
-		container := spec.Container{Name: containerName(image, object.Spec.Template.Spec.Containers), Image: image, Command: s.Trailing}
+		container := corev1.Container{Name: containerName(image, pod.Containers), Image: image, Command: s.Trailing}
 		if number := c.Int("port"); number != 0 {
 			if container.Ports, err = spec.ParsePorts([]string{strconv.Itoa(number)}); err != nil {
 				return err
 			}
 		}
-		object.Spec.Template.Spec.Containers = append(object.Spec.Template.Spec.Containers, container)
+		pod.Containers = append(pod.Containers, container)
 	}
-	return createObject(s, c, "deployment", object)
+
+	meta := metav1.ObjectMeta{Name: name, Namespace: c.String("namespace"), Labels: map[string]string{"app": name}}
+	deployment, err := spec.NewDeployment(meta, c.Int("replicas"), pod)
+	if err != nil {
+		return err
+	}
+	return createWorkload(s, c, "deployment", deployment)
+}
+
+func createWorkload(s *cmdutil.Session, c *cli.Context, kind string, workload any) error {
+	document, err := spec.Marshal(workload)
+	if err != nil {
+		return err
+	}
+	return createObject(s, c, kind, json.RawMessage(document))
 }
 
 // containerName derives a container name from the image name as kubectl does, so that "set image"
 // commands written for kubectl work.
-func containerName(image string, others []spec.Container) string {
+func containerName(image string, others []corev1.Container) string {
 	name := image[strings.LastIndexByte(image, '/')+1:]
 	name, _, _ = strings.Cut(name, "@")
 	name, _, _ = strings.Cut(name, ":")
 	name = strings.Trim(strings.NewReplacer("_", "-", ".", "-").Replace(strings.ToLower(name)), "-")
 	taken := func(name string) bool {
-		return slices.ContainsFunc(others, func(o spec.Container) bool { return o.Name == name })
+		return slices.ContainsFunc(others, func(o corev1.Container) bool { return o.Name == name })
 	}
 	for i, first := 2, name; taken(name); i++ {
 		name = first + "-" + strconv.Itoa(i)
@@ -111,12 +125,11 @@ func createCronJob(s *cmdutil.Session, c *cli.Context) error {
 	case c.String("schedule") == "":
 		return clierr.MissingArg(c, "the --schedule flag")
 	}
-	object := spec.CronJob{APIVersion: "batch/v1", Kind: "CronJob", Metadata: spec.Meta{Name: name, Namespace: c.String("namespace")}}
-	object.Spec = spec.CronJobSpec{Schedule: c.String("schedule"), ConcurrencyPolicy: "Allow"}
-	object.Spec.JobTemplate.Spec.Template.Spec = spec.OneOffPodSpec{
-		RestartPolicy: c.String("restart"), Containers: []spec.InteractiveContainer{{Container: spec.Container{Name: name, Image: c.String("image"), Command: s.Trailing}}},
-	}
-	return createObject(s, c, "cronjob", object)
+
+	meta := metav1.ObjectMeta{Name: name, Namespace: c.String("namespace")}
+	job := spec.NewJob(meta, corev1.Container{Name: name, Image: c.String("image"), Command: s.Trailing}, nil)
+	job.Spec.Template.Spec.RestartPolicy = corev1.RestartPolicy(c.String("restart"))
+	return createWorkload(s, c, "cronjob", spec.NewCronJob(job, c.String("schedule"), batchv1.AllowConcurrent))
 }
 
 func createQuotaCommand(s *cmdutil.Session) *cli.Command {
@@ -143,7 +156,7 @@ skein create quota idle --hard pods=5 --scopes BestEffort`,
 				objSpec["scopes"] = scopes
 			}
 			return createObject(s, c, "quota", map[string]any{
-				"apiVersion": "v1", "kind": "ResourceQuota", "metadata": spec.Meta{Name: name, Namespace: c.String("namespace")}, "spec": objSpec,
+				"apiVersion": "v1", "kind": "ResourceQuota", "metadata": metav1.ObjectMeta{Name: name, Namespace: c.String("namespace")}, "spec": objSpec,
 			})
 		},
 	}
@@ -166,7 +179,7 @@ func createPriorityClassCommand(s *cmdutil.Session) *cli.Command {
 				return err
 			}
 			object := map[string]any{
-				"apiVersion": "scheduling.k8s.io/v1", "kind": "PriorityClass", "metadata": spec.Meta{Name: name},
+				"apiVersion": "scheduling.k8s.io/v1", "kind": "PriorityClass", "metadata": metav1.ObjectMeta{Name: name},
 				"value": c.Int("value"), "globalDefault": c.Bool("global-default"), "preemptionPolicy": c.String("preemption-policy"),
 			}
 			if text := c.String("description"); text != "" {

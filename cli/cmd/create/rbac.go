@@ -4,11 +4,11 @@ import (
 	"strings"
 
 	"github.com/urfave/cli/v2"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/skein-dev/skein/cli/internal/clierr"
 	"github.com/skein-dev/skein/cli/internal/cmdutil"
 	"github.com/skein-dev/skein/cli/internal/resource"
-	"github.com/skein-dev/skein/cli/internal/spec"
 )
 
 func createServiceAccountCommand(s *cmdutil.Session) *cli.Command {
@@ -23,18 +23,18 @@ func createServiceAccountCommand(s *cmdutil.Session) *cli.Command {
 				return err
 			}
 			return createObject(s, c, "serviceaccount", map[string]any{
-				"apiVersion": "v1", "kind": "ServiceAccount", "metadata": spec.Meta{Name: name, Namespace: c.String("namespace")},
+				"apiVersion": "v1", "kind": "ServiceAccount", "metadata": metav1.ObjectMeta{Name: name, Namespace: c.String("namespace")},
 			})
 		},
 	}
 }
 
 // accessMeta returns the metadata for an object, with a namespace unless kind is cluster-scoped.
-func accessMeta(c *cli.Context, name, kind string) spec.Meta {
+func accessMeta(c *cli.Context, name, kind string) metav1.ObjectMeta {
 	if resource.LookupKind(kind).ClusterScoped {
-		return spec.Meta{Name: name}
+		return metav1.ObjectMeta{Name: name}
 	}
-	return spec.Meta{Name: name, Namespace: c.String("namespace")}
+	return metav1.ObjectMeta{Name: name, Namespace: c.String("namespace")}
 }
 
 func createRoleCommand(s *cmdutil.Session, command, kind string) *cli.Command {

@@ -5,10 +5,10 @@ import (
 	"strings"
 
 	"github.com/urfave/cli/v2"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/skein-dev/skein/cli/internal/clierr"
 	"github.com/skein-dev/skein/cli/internal/cmdutil"
-	"github.com/skein-dev/skein/cli/internal/spec"
 )
 
 func createServiceCommand(s *cmdutil.Session) *cli.Command {
@@ -61,7 +61,7 @@ func createService(s *cmdutil.Session, c *cli.Context, kind string) error {
 		return clierr.MissingArg(c, "the --tcp flag")
 	}
 	return createObject(s, c, "service", map[string]any{
-		"apiVersion": "v1", "kind": "Service", "metadata": spec.Meta{Name: name, Namespace: c.String("namespace"), Labels: map[string]string{"app": name}},
+		"apiVersion": "v1", "kind": "Service", "metadata": metav1.ObjectMeta{Name: name, Namespace: c.String("namespace"), Labels: map[string]string{"app": name}},
 		"spec": map[string]any{"type": kind, "selector": map[string]string{"app": name}, "ports": ports},
 	})
 }
@@ -103,6 +103,6 @@ func createBudget(s *cmdutil.Session, c *cli.Context) error {
 		}
 	}
 	return createObject(s, c, "poddisruptionbudget", map[string]any{
-		"apiVersion": "policy/v1", "kind": "PodDisruptionBudget", "metadata": spec.Meta{Name: name, Namespace: c.String("namespace")}, "spec": objSpec,
+		"apiVersion": "policy/v1", "kind": "PodDisruptionBudget", "metadata": metav1.ObjectMeta{Name: name, Namespace: c.String("namespace")}, "spec": objSpec,
 	})
 }

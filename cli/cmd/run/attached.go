@@ -1,11 +1,12 @@
 package run
 
 import (
-	"encoding/json"
 	"errors"
 	"fmt"
 
 	"github.com/urfave/cli/v2"
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/skein-dev/skein/cli/cmd/exec"
 	"github.com/skein-dev/skein/cli/internal/client"
@@ -54,21 +55,20 @@ func podManifest(s *cmdutil.Session, c *cli.Context, volumes []spec.MountedVolum
 	if err != nil {
 		return nil, err
 	}
-	labels, err := runLabels(c)
+	meta, err := runMeta(c)
 	if err != nil {
 		return nil, err
 	}
-	mounted := main.Mount(volumes)
-	document, err := json.Marshal(spec.Pod{
-		APIVersion: "v1", Kind: "Pod", Metadata: spec.Meta{Name: c.Args().First(), Namespace: c.String("namespace"), Labels: labels},
-		Spec: spec.OneOffPodSpec{RestartPolicy: restart, Volumes: mounted, Containers: []spec.InteractiveContainer{{
-			Container: main, Stdin: c.Bool("stdin"), StdinOnce: c.Bool("stdin"), TTY: tty,
-		}}},
+
+	mounted := spec.Mount(&main, volumes)
+	main.Stdin = c.Bool("stdin")
+	main.StdinOnce = main.Stdin
+	main.TTY = tty
+	return spec.Marshal(&corev1.Pod{
+		TypeMeta:   metav1.TypeMeta{APIVersion: "v1", Kind: "Pod"},
+		ObjectMeta: meta,
+		Spec:       corev1.PodSpec{RestartPolicy: corev1.RestartPolicy(restart), Containers: []corev1.Container{main}, Volumes: mounted},
 	})
-	if err != nil {
-		return nil, fmt.Errorf("encode Pod: %w", err)
-	}
-	return document, nil
 }
 
 // useTTY reports whether the Pod gets a terminal.

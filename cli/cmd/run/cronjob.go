@@ -1,12 +1,12 @@
 package run
 
 import (
-	"encoding/json"
 	"errors"
 	"fmt"
 
 	"connectrpc.com/connect/v2"
 	"github.com/urfave/cli/v2"
+	batchv1 "k8s.io/api/batch/v1"
 
 	"github.com/skein-dev/skein/cli/internal/clierr"
 	"github.com/skein-dev/skein/cli/internal/cmdutil"
@@ -35,20 +35,18 @@ func runEvery(s *cmdutil.Session, c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	text, err := jobManifest(s, c, volumes)
+	job, err := newJob(s, c, volumes)
 	if err != nil {
 		return err
 	}
-	var job spec.Job
-	if err := json.Unmarshal(text, &job); err != nil {
-		return fmt.Errorf("decode Job: %w", err)
+
+	cronJob := spec.NewCronJob(job, c.String("every"), batchv1.ForbidConcurrent)
+	if zone := c.String("time-zone"); zone != "" {
+		cronJob.Spec.TimeZone = &zone
 	}
-	cronJob := spec.CronJob{APIVersion: job.APIVersion, Kind: "CronJob", Metadata: job.Metadata}
-	cronJob.Spec = spec.CronJobSpec{Schedule: c.String("every"), TimeZone: c.String("time-zone"), ConcurrencyPolicy: "Forbid"}
-	cronJob.Spec.JobTemplate.Spec = job.Spec
-	document, err := json.Marshal(cronJob)
+	document, err := spec.Marshal(cronJob)
 	if err != nil {
-		return fmt.Errorf("encode CronJob: %w", err)
+		return err
 	}
 	if format := c.String("output"); format != "" && format != "name" {
 		return printWithClaims(s, c, volumes, document, format)

@@ -19,7 +19,7 @@ const lookupTimeout = 3 * time.Second
 // hostnameFor returns the host name of a Deployment's Pods, or "" for each Pod's own name. The only
 // writer of a volume gets a fixed one, because programs such as RabbitMQ store their data under it.
 func hostnameFor(s *cmdutil.Session, c *cli.Context, volumes []spec.MountedVolume) string {
-	if strategyFor(volumes) == nil {
+	if strategyFor(volumes) == "" {
 		return ""
 	}
 

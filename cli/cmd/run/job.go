@@ -6,6 +6,7 @@ import (
 
 	"connectrpc.com/connect/v2"
 	"github.com/urfave/cli/v2"
+	batchv1 "k8s.io/api/batch/v1"
 
 	"github.com/skein-dev/skein/cli/internal/clierr"
 	"github.com/skein-dev/skein/cli/internal/cmdutil"
@@ -16,17 +17,29 @@ import (
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
-// jobManifest builds a Job without retries from the run flags.
-func jobManifest(s *cmdutil.Session, c *cli.Context, volumes []spec.MountedVolume) ([]byte, error) {
+// newJob builds a Job without retries from the run flags.
+func newJob(s *cmdutil.Session, c *cli.Context, volumes []spec.MountedVolume) (*batchv1.Job, error) {
 	main, err := runContainer(s, c)
 	if err != nil {
 		return nil, err
 	}
-	labels, err := runLabels(c)
+	meta, err := runMeta(c)
 	if err != nil {
 		return nil, err
 	}
-	return spec.NewJob(c, main, main.Mount(volumes), labels, new(int))
+
+	mounted := spec.Mount(&main, volumes)
+	job := spec.NewJob(meta, main, mounted)
+	job.Spec.BackoffLimit = new(int32(0))
+	return job, nil
+}
+
+func jobManifest(s *cmdutil.Session, c *cli.Context, volumes []spec.MountedVolume) ([]byte, error) {
+	job, err := newJob(s, c, volumes)
+	if err != nil {
+		return nil, err
+	}
+	return spec.Marshal(job)
 }
 
 // runOnce runs a Job, streams its output and returns its exit code.

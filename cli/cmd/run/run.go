@@ -2,7 +2,6 @@
 package run
 
 import (
-	"encoding/json"
 	"errors"
 	"fmt"
 	"slices"
@@ -10,7 +9,10 @@ import (
 
 	"connectrpc.com/connect/v2"
 	"github.com/urfave/cli/v2"
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"github.com/skein-dev/skein/cli/internal/apifields"
 	"github.com/skein-dev/skein/cli/internal/clierr"
 	"github.com/skein-dev/skein/cli/internal/cmdutil"
 	"github.com/skein-dev/skein/cli/internal/manifest"
@@ -220,9 +222,9 @@ func checkRestartPolicy(c *cli.Context) error {
 }
 
 // runContainer builds the container from the flags.
-func runContainer(s *cmdutil.Session, c *cli.Context) (spec.Container, error) {
+func runContainer(s *cmdutil.Session, c *cli.Context) (corev1.Container, error) {
 	name := c.Args().First()
-	main := spec.Container{Name: name, Image: c.String("image")}
+	main := corev1.Container{Name: name, Image: c.String("image")}
 	if c.Bool("command") {
 		main.Command = s.Trailing
 	} else {
@@ -232,50 +234,47 @@ func runContainer(s *cmdutil.Session, c *cli.Context) (spec.Container, error) {
 	if main.Ports, err = spec.ParsePorts(c.StringSlice("port")); err != nil {
 		return main, err
 	}
-	if main.Ready, err = readinessProbe(c.String("ready"), main.Ports); err != nil {
+	if main.ReadinessProbe, err = readinessProbe(c.String("ready"), main.Ports); err != nil {
 		return main, err
 	}
 	if main.Env, err = spec.ParseEnv(c.StringSlice("env")); err != nil {
 		return main, err
 	}
-	amounts := map[string]string{}
-	for _, resource := range []string{"cpu", "memory"} {
-		if amount := c.String(resource); amount != "" {
-			amounts[resource] = amount
+
+	amounts := corev1.ResourceList{}
+	for _, name := range []corev1.ResourceName{corev1.ResourceCPU, corev1.ResourceMemory} {
+		if amount := c.String(string(name)); amount != "" {
+			amounts[name] = apifields.Quantity(amount) // the cluster validates it
 		}
 	}
-	if len(amounts) > 0 {
-		main.Resources = &spec.Resources{Requests: amounts, Limits: amounts}
-	}
+	main.Resources = corev1.ResourceRequirements{Requests: amounts, Limits: amounts}
 	return main, nil
 }
 
 func runManifest(s *cmdutil.Session, c *cli.Context, volumes []spec.MountedVolume) ([]byte, error) {
-	name := c.Args().First()
 	main, err := runContainer(s, c)
 	if err != nil {
 		return nil, err
 	}
-	mounted := main.Mount(volumes)
-	labels, err := runLabels(c)
+	mounted := spec.Mount(&main, volumes)
+	meta, err := runMeta(c)
 	if err != nil {
 		return nil, err
 	}
-	pod := spec.PodSpec{Hostname: hostnameFor(s, c, volumes), Containers: []spec.Container{main}, Volumes: mounted}
-	document, err := json.Marshal(spec.Deployment{
-		APIVersion: "apps/v1", Kind: "Deployment",
-		Metadata: spec.Meta{Name: name, Namespace: c.String("namespace"), Labels: labels},
-		Spec: spec.DeploymentSpec{
-			Replicas: c.Int("replicas"),
-			Selector: spec.Selector{MatchLabels: map[string]string{"app": labels["app"]}},
-			Strategy: strategyFor(volumes),
-			Template: spec.PodTemplate{Metadata: spec.Meta{Labels: labels}, Spec: pod},
-		},
-	})
+
+	pod := corev1.PodSpec{Hostname: hostnameFor(s, c, volumes), Containers: []corev1.Container{main}, Volumes: mounted}
+	deployment, err := spec.NewDeployment(meta, c.Int("replicas"), pod)
 	if err != nil {
-		return nil, fmt.Errorf("encode Deployment: %w", err)
+		return nil, err
 	}
-	return document, nil
+	deployment.Spec.Strategy.Type = strategyFor(volumes)
+	return spec.Marshal(deployment)
+}
+
+// runMeta returns the metadata of the created object.
+func runMeta(c *cli.Context) (metav1.ObjectMeta, error) {
+	labels, err := runLabels(c)
+	return metav1.ObjectMeta{Name: c.Args().First(), Namespace: c.String("namespace"), Labels: labels}, err
 }
 
 // runLabels returns the labels for the created object and its Pods.

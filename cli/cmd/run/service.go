@@ -10,8 +10,10 @@ import (
 	"strings"
 
 	"github.com/urfave/cli/v2"
+	corev1 "k8s.io/api/core/v1"
 
 	"github.com/skein-dev/skein/cli/compose"
+	"github.com/skein-dev/skein/cli/internal/apifields"
 	"github.com/skein-dev/skein/cli/internal/client"
 	"github.com/skein-dev/skein/cli/internal/clierr"
 	"github.com/skein-dev/skein/cli/internal/cmdutil"
@@ -171,7 +173,7 @@ func overridesFromFlags(s *cmdutil.Session, c *cli.Context, command []string, se
 type podOverrides struct {
 	command           []string
 	replaceEntrypoint bool // command also replaces the entrypoint
-	env               []spec.EnvVar
+	env               []corev1.EnvVar
 	stdin, tty        bool
 	user, workdir     string
 }
@@ -274,7 +276,7 @@ func (p *podOverrides) mergeEnv(templateEnv any) []any {
 		}
 	}
 	for _, item := range p.env {
-		out = append(out, item)
+		out = append(out, apifields.Encode(item))
 	}
 	return out
 }

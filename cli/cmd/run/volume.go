@@ -2,14 +2,17 @@ package run
 
 import (
 	"bytes"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"slices"
 
 	"connectrpc.com/connect/v2"
 	"github.com/urfave/cli/v2"
+	appsv1 "k8s.io/api/apps/v1"
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"github.com/skein-dev/skein/cli/internal/apifields"
 	"github.com/skein-dev/skein/cli/internal/client"
 	"github.com/skein-dev/skein/cli/internal/clierr"
 	"github.com/skein-dev/skein/cli/internal/cmdutil"
@@ -50,14 +53,14 @@ func parseVolumes(texts []string) ([]spec.MountedVolume, error) {
 }
 
 // strategyFor returns the Recreate strategy if two Pods must not use a volume at the same time, and
-// otherwise nil.
-func strategyFor(volumes []spec.MountedVolume) *spec.Strategy {
+// otherwise "".
+func strategyFor(volumes []spec.MountedVolume) appsv1.DeploymentStrategyType {
 	for _, v := range volumes {
 		if !v.Shared && !v.ReadOnly {
-			return &spec.Strategy{Type: "Recreate"}
+			return appsv1.RecreateDeploymentStrategyType
 		}
 	}
-	return nil
+	return ""
 }
 
 // sharedAnnotation declares that several replicas are meant to write to a claim.
@@ -87,32 +90,35 @@ func claims(volumes []spec.MountedVolume, namespace string, existing map[string]
 			continue
 		}
 		seen[v.Claim] = true
-		claim := spec.VolumeClaim{APIVersion: "v1", Kind: "PersistentVolumeClaim", Metadata: spec.Meta{Name: v.Claim, Namespace: namespace}}
-		claim.Spec.AccessModes = []string{"ReadWriteOncePod"}
-		if shared[v.Claim] {
-			claim.Spec.AccessModes = []string{"ReadWriteOnce"}
+		claim := corev1.PersistentVolumeClaim{
+			TypeMeta:   metav1.TypeMeta{APIVersion: "v1", Kind: "PersistentVolumeClaim"},
+			ObjectMeta: metav1.ObjectMeta{Name: v.Claim, Namespace: namespace},
 		}
-		claim.Metadata.Annotations = map[string]string{}
+		claim.Spec.AccessModes = []corev1.PersistentVolumeAccessMode{corev1.ReadWriteOncePod}
+		if shared[v.Claim] {
+			claim.Spec.AccessModes = []corev1.PersistentVolumeAccessMode{corev1.ReadWriteOnce}
+		}
+		claim.Annotations = map[string]string{}
 		if slices.ContainsFunc(volumes, func(other spec.MountedVolume) bool { return other.Claim == v.Claim && other.Shared && !other.ReadOnly }) {
-			claim.Metadata.Annotations[sharedAnnotation] = "true"
+			claim.Annotations[sharedAnnotation] = "true"
 		}
 		if slices.ContainsFunc(volumes, func(other spec.MountedVolume) bool { return other.Claim == v.Claim && other.Directory }) {
-			claim.Metadata.Annotations[mirroredAnnotation] = "false"
+			claim.Annotations[mirroredAnnotation] = "false"
 		}
 		if slices.ContainsFunc(volumes, func(other spec.MountedVolume) bool { return other.Claim == v.Claim && other.Mirrored }) {
-			claim.Spec.Class = "mirrored"
+			claim.Spec.StorageClassName = new("mirrored")
 			if thin && sizes[v.Claim] == "" {
-				claim.Metadata.Annotations[thinAnnotation] = "true"
+				claim.Annotations[thinAnnotation] = "true"
 			}
 		}
 		size := sizes[v.Claim]
 		if size == "" {
 			size = spec.DefaultClaimSize
 		}
-		claim.Spec.Resources.Requests = map[string]string{"storage": size}
-		document, err := json.Marshal(claim)
+		claim.Spec.Resources.Requests = corev1.ResourceList{corev1.ResourceStorage: apifields.Quantity(size)}
+		document, err := spec.Marshal(claim)
 		if err != nil {
-			return nil, fmt.Errorf("encode claim: %w", err)
+			return nil, err
 		}
 		out = append(out, document)
 	}
@@ -126,7 +132,7 @@ func runVolumes(c *cli.Context) ([]spec.MountedVolume, error) {
 	if err != nil {
 		return nil, err
 	}
-	if c.Int("replicas") > 1 && strategyFor(volumes) != nil {
+	if c.Int("replicas") > 1 && strategyFor(volumes) != "" {
 		return nil, clierr.Usage("to give each Pod its own volume, use a StatefulSet with volumeClaimTemplates; to share "+
 			"the files on one node, add \",shared\" to --volume",
 			"--replicas %d: the Pods would write to the same volume", c.Int("replicas"))

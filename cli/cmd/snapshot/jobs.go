@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"slices"
 
+	batchv1 "k8s.io/api/batch/v1"
+
 	"github.com/skein-dev/skein/cli/internal/cmdutil"
 	"github.com/skein-dev/skein/cli/internal/resource"
 	logv1 "github.com/skein-dev/skein/proto/log/v1"
@@ -16,22 +18,14 @@ import (
 type unfinishedJobs []*skeinv1.ObjectRef
 
 func (u *unfinishedJobs) add(o *logv1.Object) {
-	var job struct {
-		Metadata struct {
-			OwnerReferences   []struct{}
-			DeletionTimestamp string
-		}
-		Spec   struct{ Suspend bool }
-		Status struct {
-			Conditions []struct{ Type, Status string }
-		}
-	}
+	var job batchv1.Job
 	if o.GetKey().GetKind() != "Job" || json.Unmarshal(o.GetBody(), &job) != nil {
 		return // the restore reports objects that cannot be decoded
 	}
-	willRun := len(job.Metadata.OwnerReferences) == 0 && job.Metadata.DeletionTimestamp == "" && !job.Spec.Suspend
+	suspended := job.Spec.Suspend != nil && *job.Spec.Suspend
+	willRun := len(job.OwnerReferences) == 0 && job.DeletionTimestamp == nil && !suspended
 	for _, c := range job.Status.Conditions {
-		willRun = willRun && (c.Status != "True" || !slices.Contains([]string{"Complete", "Failed", "SuccessCriteriaMet", "FailureTarget"}, c.Type))
+		willRun = willRun && (c.Status != "True" || !slices.Contains([]batchv1.JobConditionType{"Complete", "Failed", "SuccessCriteriaMet", "FailureTarget"}, c.Type))
 	}
 	if willRun {
 		*u = append(*u, &skeinv1.ObjectRef{Kind: "job", Namespace: o.GetKey().GetNamespace(), Name: o.GetKey().GetName()})

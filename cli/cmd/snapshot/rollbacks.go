@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"slices"
 
+	appsv1 "k8s.io/api/apps/v1"
+
 	"github.com/skein-dev/skein/cli/internal/cmdutil"
 	"github.com/skein-dev/skein/cli/internal/resource"
 	logv1 "github.com/skein-dev/skein/proto/log/v1"
@@ -16,12 +18,7 @@ import (
 type rolledBack []*skeinv1.ObjectRef
 
 func (r *rolledBack) add(o *logv1.Object) error {
-	var d struct {
-		Status struct {
-			Replicas, UpdatedReplicas int
-			Conditions                []struct{ Type, Reason string }
-		}
-	}
+	var d appsv1.Deployment
 	if o.GetKey().GetKind() != "Deployment" || json.Unmarshal(o.GetBody(), &d) != nil {
 		return nil //nolint:nilerr // the restore reports objects that cannot be decoded
 	}

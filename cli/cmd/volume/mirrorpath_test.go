@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/google/go-cmp/cmp"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/skein-dev/skein/cli/internal/project/live"
 	"github.com/skein-dev/skein/internal/project/inplace"
@@ -16,7 +17,7 @@ func TestAssignPaths(t *testing.T) {
 	here := filepath.ToSlash(t.TempDir())
 	t.Chdir(here)
 	project := func(name, dir string, paths ...string) live.Placement {
-		p := live.Placement{Metadata: live.Meta{Namespace: name}}
+		p := live.Placement{Metadata: metav1.ObjectMeta{Namespace: name}}
 		p.Spec = inplace.Spec{Directory: dir, Home: "/home/ana"}
 		for _, path := range paths {
 			p.Spec.Add(inplace.Path{Path: path})

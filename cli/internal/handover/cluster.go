@@ -8,6 +8,8 @@ import (
 	"io"
 	"slices"
 
+	corev1 "k8s.io/api/core/v1"
+
 	"github.com/skein-dev/skein/cli/internal/client"
 	"github.com/skein-dev/skein/cli/internal/clierr"
 	"github.com/skein-dev/skein/cli/internal/dockerjournal"
@@ -71,11 +73,11 @@ func (r *remote) StopPods(ctx context.Context, namespace string) (killed []strin
 		return nil, err
 	}
 	// A Pod of "skein run" may lack the project's labels.
-	pods, err := live.List[live.Pod](ctx, cluster, "pods", "")
+	pods, err := live.List[corev1.Pod](ctx, cluster, "pods", "")
 	if err != nil {
 		return nil, err
 	}
-	pods = slices.DeleteFunc(pods, func(p live.Pod) bool { return p.Status.Phase == "Succeeded" || p.Status.Phase == "Failed" })
+	pods = slices.DeleteFunc(pods, live.IsFinished)
 
 	watch := lifecycle.WatchKills(ctx, cluster)
 	for _, step := range podSteps(order.Graph(), pods) {
@@ -91,13 +93,13 @@ func (r *remote) StopPods(ctx context.Context, namespace string) (killed []strin
 	return slices.Compact(killed), nil
 }
 
-func podSteps(graph depgraph.Graph, pods []live.Pod) (steps [][]*skeinv1.ObjectRef) {
+func podSteps(graph depgraph.Graph, pods []corev1.Pod) (steps [][]*skeinv1.ObjectRef) {
 	withData := map[string]bool{}
 	refs := map[string][]*skeinv1.ObjectRef{}
 	for _, pod := range pods {
-		app := pod.Metadata.Labels["app"]
-		withData[app] = withData[app] || pod.WritesData()
-		refs[app] = append(refs[app], pod.Ref())
+		app := pod.Labels["app"]
+		withData[app] = withData[app] || live.WritesData(&pod)
+		refs[app] = append(refs[app], live.PodRef(&pod))
 	}
 
 	for _, apps := range stopOrder(graph, withData) {

@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"connectrpc.com/connect/v2"
+	corev1 "k8s.io/api/core/v1"
 
 	"github.com/skein-dev/skein/cli/compose"
 	"github.com/skein-dev/skein/cli/internal/client"
@@ -14,19 +15,10 @@ import (
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
-type podTemplate struct {
-	Metadata live.Meta
-	Spec     struct {
-		Containers, InitContainers []struct{ Name, Image string }
-	}
-}
-
 func (r *remote) UpdatedService(ctx context.Context, p *dockerproject.Project) (string, error) {
 	cluster := In(r.cluster, p.Namespace)
 	for _, kind := range []string{"deployments", "daemonsets", "jobs"} {
-		workloads, err := live.List[struct {
-			Spec struct{ Template podTemplate }
-		}](ctx, cluster, kind, live.Selector(p.Namespace))
+		workloads, err := live.List[live.Templated](ctx, cluster, kind, live.Selector(p.Namespace))
 		if err != nil {
 			return "", err
 		}
@@ -42,8 +34,8 @@ func (r *remote) UpdatedService(ctx context.Context, p *dockerproject.Project) (
 }
 
 // updatedIn is UpdatedService for one template. It skips the services that have no container in Docker.
-func updatedIn(ctx context.Context, cluster *client.Cluster, p *dockerproject.Project, template podTemplate) (string, error) {
-	digests := compose.PinnedDigests(template.Metadata.Annotations)
+func updatedIn(ctx context.Context, cluster *client.Cluster, p *dockerproject.Project, template corev1.PodTemplateSpec) (string, error) {
+	digests := compose.PinnedDigests(template.Annotations)
 	for _, c := range slices.Concat(template.Spec.Containers, template.Spec.InitContainers) {
 		i := slices.IndexFunc(p.Containers, func(entry dockerproject.Container) bool { return compose.Namespace(entry.Service) == c.Name })
 		if i < 0 {

@@ -11,6 +11,9 @@ import (
 	"slices"
 	"time"
 
+	batchv1 "k8s.io/api/batch/v1"
+	corev1 "k8s.io/api/core/v1"
+
 	"github.com/skein-dev/skein/cli/internal/client"
 	"github.com/skein-dev/skein/cli/internal/clierr"
 	"github.com/skein-dev/skein/cli/internal/cmdutil"
@@ -61,7 +64,7 @@ func Follow(ctx context.Context, s *cmdutil.Session, waiter *wait.Waiter, ref *s
 				return err
 			}
 			alive()
-			if json.Unmarshal(message.GetDocument(), &result) != nil || result.Metadata.Name == "" {
+			if json.Unmarshal(message.GetDocument(), &result) != nil || result.Name == "" {
 				continue // a sync marker, not an object
 			}
 			if err := showPods(ctx, s, cluster, ref, seen); err != nil {
@@ -81,35 +84,25 @@ func Follow(ctx context.Context, s *cmdutil.Session, waiter *wait.Waiter, ref *s
 	return &result, nil
 }
 
-// Result holds the Job fields that describe its outcome.
-type Result struct {
-	Metadata struct {
-		Name        string            `json:"name"`
-		Annotations map[string]string `json:"annotations"`
-	} `json:"metadata"`
-	Spec struct {
-		BackoffLimit *int `json:"backoffLimit"`
-	} `json:"spec"`
-	Status struct {
-		StartTime      time.Time `json:"startTime"`
-		CompletionTime time.Time `json:"completionTime"`
-		Conditions     []struct {
-			Type    string `json:"type"`
-			Status  string `json:"status"`
-			Reason  string `json:"reason"`
-			Message string `json:"message"`
-		} `json:"conditions"`
-	} `json:"status"`
-}
+// A Result is a Job, with the methods that describe its outcome.
+type Result struct{ batchv1.Job }
 
 // Condition returns "Complete" or "Failed", or "" if the Job has not finished.
 func (j *Result) Condition() string {
 	for _, c := range j.Status.Conditions {
 		if c.Status == "True" && (c.Type == "Complete" || c.Type == "Failed") {
-			return c.Type
+			return string(c.Type)
 		}
 	}
 	return ""
+}
+
+// duration returns how long a completed Job has run.
+func (j *Result) duration() time.Duration {
+	if j.Status.StartTime == nil || j.Status.CompletionTime == nil {
+		return 0
+	}
+	return j.Status.CompletionTime.Sub(j.Status.StartTime.Time)
 }
 
 // jobRecord is the cluster's record of a Job's Pods.
@@ -120,7 +113,7 @@ type jobRecord struct {
 }
 
 func (j *Result) record() (r jobRecord) {
-	_ = json.Unmarshal([]byte(j.Metadata.Annotations["skein.dev/job-record"]), &r) // absent if there is no record
+	_ = json.Unmarshal([]byte(j.Annotations["skein.dev/job-record"]), &r) // absent if there is no record
 	return r
 }
 
@@ -152,7 +145,7 @@ type ReportOptions struct {
 func ReportResult(s *cmdutil.Session, opt ReportOptions, ref *skeinv1.ObjectRef, result *Result) error {
 	if result.Condition() == "Complete" {
 		if !opt.Quiet {
-			fmt.Fprintf(s.Stderr, "%s completed in %s\n", textutil.Sanitize(resource.FormatRef(ref)), result.Status.CompletionTime.Sub(result.Status.StartTime))
+			fmt.Fprintf(s.Stderr, "%s completed in %s\n", textutil.Sanitize(resource.FormatRef(ref)), result.duration())
 		}
 		return nil
 	}
@@ -175,55 +168,36 @@ func showPods(ctx context.Context, s *cmdutil.Session, cluster *client.Cluster, 
 	if err != nil {
 		return err
 	}
-	var pods []jobPod
+	var pods []corev1.Pod
 	for _, document := range documents {
-		var pod jobPod
-		if json.Unmarshal(document, &pod) == nil && pod.hasRun() && !seen[pod.Metadata.Name] {
+		var pod corev1.Pod
+		if json.Unmarshal(document, &pod) == nil && hasRun(&pod) && !seen[pod.Name] {
 			pods = append(pods, pod)
 		}
 	}
-	slices.SortFunc(pods, func(a, b jobPod) int { return a.Metadata.Created.Compare(b.Metadata.Created) })
+	slices.SortFunc(pods, func(a, b corev1.Pod) int { return a.CreationTimestamp.Compare(b.CreationTimestamp.Time) })
 	for _, pod := range pods {
 		if len(seen) > 0 {
-			fmt.Fprintf(s.Stderr, "restarting from the beginning in pod/%s on %s\n", textutil.Sanitize(pod.Metadata.Name), textutil.Sanitize(pod.Spec.NodeName))
+			fmt.Fprintf(s.Stderr, "restarting from the beginning in pod/%s on %s\n", textutil.Sanitize(pod.Name), textutil.Sanitize(pod.Spec.NodeName))
 		}
-		seen[pod.Metadata.Name] = true
+		seen[pod.Name] = true
 		request := &skeinv1.LogsRequest{
 			Namespace: ref.GetNamespace(), Follow: true, TailLines: -1, Batches: true,
-			Objects: []*skeinv1.ObjectRef{{Kind: "pod", Namespace: ref.GetNamespace(), Name: pod.Metadata.Name}},
+			Objects: []*skeinv1.ObjectRef{{Kind: "pod", Namespace: ref.GetNamespace(), Name: pod.Name}},
 		}
 		lines := &logstream.Merger{Session: s, W: bufio.NewWriterSize(s.Stdout, 64<<10), Label: logstream.LabelNever, Pods: map[string]*logstream.Source{}, Lines: map[string]*logstream.Line{}}
 		if err := lines.Follow(ctx, cluster, request); err != nil {
 			if ctx.Err() != nil {
 				return err
 			}
-			fmt.Fprintf(s.Stderr, "pod/%s and the rest of its output were lost; the Job continues in another Pod\n", textutil.Sanitize(pod.Metadata.Name))
+			fmt.Fprintf(s.Stderr, "pod/%s and the rest of its output were lost; the Job continues in another Pod\n", textutil.Sanitize(pod.Name))
 		}
 	}
 	return nil
 }
 
-// jobPod holds the fields that show whether a Pod has run.
-type jobPod struct {
-	Metadata struct {
-		Name    string    `json:"name"`
-		Created time.Time `json:"creationTimestamp"`
-	} `json:"metadata"`
-	Spec struct {
-		NodeName string `json:"nodeName"`
-	} `json:"spec"`
-	Status struct {
-		Containers []struct {
-			State map[string]any `json:"state"`
-		} `json:"containerStatuses"`
-	} `json:"status"`
-}
-
-func (p *jobPod) hasRun() bool {
-	for _, c := range p.Status.Containers {
-		if c.State["running"] != nil || c.State["terminated"] != nil {
-			return true
-		}
-	}
-	return false
+func hasRun(pod *corev1.Pod) bool {
+	return slices.ContainsFunc(pod.Status.ContainerStatuses, func(c corev1.ContainerStatus) bool {
+		return c.State.Running != nil || c.State.Terminated != nil
+	})
 }

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"google.golang.org/protobuf/proto"
+	corev1 "k8s.io/api/core/v1"
 
 	"github.com/skein-dev/skein/cli/internal/client"
 	"github.com/skein-dev/skein/cli/internal/clierr"
@@ -279,21 +280,16 @@ func (m *removal) leave(ctx context.Context) error {
 // those in place.
 func (m *removal) onlyDaemons(ctx context.Context) bool {
 	resp, err := m.cluster.Get(ctx, &skeinv1.GetRequest{Kind: "pods", AllNamespaces: true, FieldSelector: "spec.nodeName=" + m.node.name, Format: skeinv1.Format_FORMAT_JSON})
-	var pods struct {
-		Items []struct {
-			Metadata struct{ OwnerReferences []struct{ Kind string } }
-			Status   struct{ Phase string }
-		}
-	}
+	var pods corev1.PodList
 	if err != nil || json.Unmarshal(resp.GetDocument(), &pods) != nil {
 		return false
 	}
 	found := false
 	for _, pod := range pods.Items {
-		owners := pod.Metadata.OwnerReferences
+		owners := pod.OwnerReferences
 		if len(owners) > 0 && owners[0].Kind == "DaemonSet" {
 			found = true
-		} else if pod.Status.Phase != "Succeeded" && pod.Status.Phase != "Failed" {
+		} else if pod.Status.Phase != corev1.PodSucceeded && pod.Status.Phase != corev1.PodFailed {
 			return false
 		}
 	}

@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"github.com/urfave/cli/v2"
+	corev1 "k8s.io/api/core/v1"
 
 	"github.com/skein-dev/skein/cli/internal/client"
 	"github.com/skein-dev/skein/cli/internal/clierr"
@@ -57,13 +58,7 @@ func ContainerNames(ctx context.Context, cluster *client.Cluster, ref *skeinv1.O
 	if err != nil {
 		return nil, err
 	}
-	var pod struct {
-		Spec struct {
-			Containers []struct {
-				Name string `json:"name"`
-			} `json:"containers"`
-		} `json:"spec"`
-	}
+	var pod corev1.Pod
 	if err := json.Unmarshal(resp.GetDocument(), &pod); err != nil {
 		return nil, fmt.Errorf("decode response: %w", err)
 	}

@@ -1,3 +1,2 @@
-// Package spec defines the subset of the Kubernetes object types that commands generate, and parses
-// flags into them.
+// Package spec parses flags into the Kubernetes objects that commands generate, and encodes those.
 package spec

@@ -9,6 +9,8 @@ import (
 	"sync"
 	"unicode/utf8"
 
+	corev1 "k8s.io/api/core/v1"
+
 	"github.com/skein-dev/skein/cli/internal/clierr"
 	"github.com/skein-dev/skein/cli/internal/textutil"
 )
@@ -38,8 +40,8 @@ func PublishCommand(name, published string) string {
 // ValidName matches a name that is valid for a Deployment, a label value and a container.
 var ValidName = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`^[a-z0-9]([-a-z0-9]{0,61}[a-z0-9])?$`) })
 
-func ParsePorts(texts []string) ([]Port, error) {
-	var ports []Port
+func ParsePorts(texts []string) ([]corev1.ContainerPort, error) {
+	var ports []corev1.ContainerPort
 	for _, text := range texts {
 		number, protocol, _ := strings.Cut(text, "/")
 		n, err := strconv.Atoi(number)
@@ -51,13 +53,13 @@ func ParsePorts(texts []string) ([]Port, error) {
 			}
 			return nil, clierr.Usage(hint, "--port %q: expected a number from 1 to 65535, with /udp for UDP", text)
 		}
-		ports = append(ports, Port{ContainerPort: n, Protocol: protocol})
+		ports = append(ports, corev1.ContainerPort{ContainerPort: int32(n), Protocol: corev1.Protocol(protocol)})
 	}
 	return ports, nil
 }
 
-func ParseEnv(texts []string) ([]EnvVar, error) {
-	var variables []EnvVar
+func ParseEnv(texts []string) ([]corev1.EnvVar, error) {
+	var variables []corev1.EnvVar
 	for _, text := range texts {
 		name, value, ok := strings.Cut(text, "=")
 		if !ok {
@@ -69,7 +71,7 @@ func ParseEnv(texts []string) ([]EnvVar, error) {
 		if err := CheckUTF8(name, value); err != nil {
 			return nil, err
 		}
-		variables = append(variables, EnvVar{Name: name, Value: value})
+		variables = append(variables, corev1.EnvVar{Name: name, Value: value})
 	}
 	return variables, nil
 }

@@ -7,6 +7,8 @@ import (
 	"context"
 	"slices"
 
+	corev1 "k8s.io/api/core/v1"
+
 	"github.com/skein-dev/skein/cli/compose"
 	"github.com/skein-dev/skein/cli/internal/client"
 	"github.com/skein-dev/skein/cli/internal/localfiles"
@@ -95,7 +97,7 @@ func sameVersion(ctx context.Context, opt *options.Options, cluster *client.Clus
 	if len(job.Digests()) > 0 && len(want.Digests()) > 0 || !want.SameProgram(job) {
 		return false, nil
 	}
-	pods, err := live.List[live.ServicePod](ctx, cluster, "pods", compose.PartOf+"="+cluster.Namespace)
+	pods, err := live.List[corev1.Pod](ctx, cluster, "pods", compose.PartOf+"="+cluster.Namespace)
 	if err != nil {
 		return false, err
 	}
@@ -105,7 +107,7 @@ func sameVersion(ctx context.Context, opt *options.Options, cluster *client.Clus
 		var own, others string
 		for _, pod := range pods {
 			for _, status := range pod.Status.ContainerStatuses {
-				if status.Image == image && pod.Metadata.Labels["batch.kubernetes.io/job-name"] == job.Name() {
+				if status.Image == image && pod.Labels["batch.kubernetes.io/job-name"] == job.Name() {
 					own = cmp.Or(status.ImageID, own)
 				} else if status.Image == image {
 					others = cmp.Or(status.ImageID, others)

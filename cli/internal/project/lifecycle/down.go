@@ -111,8 +111,8 @@ func AwaitUsers(ctx context.Context, opt *options.Options, cluster *client.Clust
 	}
 	var users []*skeinv1.Applied
 	for _, pod := range pods {
-		if len(pod.Metadata.OwnerReferences) > 0 && slices.ContainsFunc(pod.Mounts(), func(m live.Mount) bool { return slices.Contains(claims, m.Claim) }) {
-			users = append(users, &skeinv1.Applied{Object: pod.Ref(), Uid: pod.Metadata.UID, Awaitable: true})
+		if len(pod.OwnerReferences) > 0 && slices.ContainsFunc(live.Mounts(&pod.Spec), func(m live.Mount) bool { return slices.Contains(claims, m.Claim) }) {
+			users = append(users, &skeinv1.Applied{Object: live.PodRef(&pod), Uid: string(pod.UID), Awaitable: true})
 		}
 	}
 	wait, err := opt.NewWaiter(cluster)

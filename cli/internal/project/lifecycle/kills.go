@@ -5,6 +5,8 @@ import (
 	"slices"
 	"time"
 
+	corev1 "k8s.io/api/core/v1"
+
 	"github.com/skein-dev/skein/cli/internal/client"
 	"github.com/skein-dev/skein/cli/internal/cmdutil"
 	"github.com/skein-dev/skein/cli/internal/project/live"
@@ -17,14 +19,14 @@ const eventDelay = 500 * time.Millisecond
 // suppress its results, so callers must not claim that nothing was killed.
 type KillWatch struct {
 	cluster *client.Cluster
-	pods    []live.Pod
+	pods    []corev1.Pod
 	start   time.Time
 }
 
 // WatchKills begins to watch the Pods of the current namespace that can write data.
 func WatchKills(ctx context.Context, cluster *client.Cluster) *KillWatch {
-	pods, _ := live.List[live.Pod](ctx, cluster, "pods", "") // a Pod of "skein run" may lack the project's labels
-	pods = slices.DeleteFunc(pods, func(p live.Pod) bool { return !p.WritesData() })
+	pods, _ := live.List[corev1.Pod](ctx, cluster, "pods", "") // a Pod of "skein run" may lack the project's labels
+	pods = slices.DeleteFunc(pods, func(p corev1.Pod) bool { return !live.WritesData(&p) })
 	return &KillWatch{cluster: cluster, pods: pods, start: time.Now()}
 }
 
@@ -35,13 +37,16 @@ type Kill struct{ Pod, Message string }
 // their grace periods is not delayed.
 func (w *KillWatch) Kills(ctx context.Context) (kills []Kill) {
 	elapsed := int64(time.Since(w.start).Seconds())
-	suspects := slices.DeleteFunc(slices.Clone(w.pods), func(p live.Pod) bool { return elapsed < p.Spec.TerminationGracePeriodSeconds })
+	suspects := slices.DeleteFunc(slices.Clone(w.pods), func(p corev1.Pod) bool {
+		grace := p.Spec.TerminationGracePeriodSeconds
+		return grace != nil && elapsed < *grace
+	})
 	if len(suspects) == 0 {
 		return nil
 	}
 
-	remaining, err := live.List[live.Pod](ctx, w.cluster, "pods", "")
-	removed := slices.DeleteFunc(suspects, func(p live.Pod) bool { return hasPod(remaining, p.Metadata.UID) })
+	remaining, err := live.List[corev1.Pod](ctx, w.cluster, "pods", "")
+	removed := slices.DeleteFunc(suspects, func(p corev1.Pod) bool { return hasPod(remaining, string(p.UID)) })
 	if err != nil || len(removed) == 0 || !client.Sleep(ctx, eventDelay) {
 		return nil
 	}
@@ -60,8 +65,8 @@ func (w *KillWatch) Kills(ctx context.Context) (kills []Kill) {
 	return kills
 }
 
-func hasPod(pods []live.Pod, uid string) bool {
-	return slices.ContainsFunc(pods, func(p live.Pod) bool { return p.Metadata.UID == uid })
+func hasPod(pods []corev1.Pod, uid string) bool {
+	return slices.ContainsFunc(pods, func(p corev1.Pod) bool { return string(p.UID) == uid })
 }
 
 // Warn prints a warning for each of the Kills.

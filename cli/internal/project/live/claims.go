@@ -7,6 +7,9 @@ import (
 	"strings"
 	"sync"
 
+	appsv1 "k8s.io/api/apps/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
 	"github.com/skein-dev/skein/cli/compose"
 	"github.com/skein-dev/skein/cli/internal/client"
 	"github.com/skein-dev/skein/cli/internal/project/options"
@@ -17,7 +20,7 @@ import (
 
 // Claim holds the fields of a PersistentVolumeClaim that a conversion needs.
 type Claim struct {
-	Metadata Meta
+	Metadata metav1.ObjectMeta
 	Spec     struct {
 		StorageClassName string
 		Resources        struct{ Requests struct{ Storage string } }
@@ -111,18 +114,11 @@ func readStored(ctx context.Context, cluster *client.Cluster, namespace string, 
 // scaledServices returns the Deployments of a project that have several replicas with distinct host
 // names.
 func scaledServices(ctx context.Context, cluster *client.Cluster, namespace string) ([]string, error) {
-	type deployment struct {
-		Metadata Meta
-		Spec     struct {
-			Replicas int
-			Template struct{ Spec struct{ Hostname string } }
-		}
-	}
-	list, err := ListObjects[deployment](ctx, cluster, &skeinv1.GetRequest{Kind: "deployments", Namespace: namespace, LabelSelector: Selector(namespace)})
+	list, err := ListObjects[appsv1.Deployment](ctx, cluster, &skeinv1.GetRequest{Kind: "deployments", Namespace: namespace, LabelSelector: Selector(namespace)})
 	var names []string
 	for _, d := range list {
-		if d.Spec.Replicas > 1 && d.Spec.Template.Spec.Hostname == "" {
-			names = append(names, d.Metadata.Name)
+		if d.Spec.Replicas != nil && *d.Spec.Replicas > 1 && d.Spec.Template.Spec.Hostname == "" {
+			names = append(names, d.Name)
 		}
 	}
 	return names, err
@@ -136,16 +132,15 @@ func holdsData(v *skeinv1.VolumeInfo) bool {
 
 // claimUses returns the mounts of claims in the workloads of a project.
 func claimUses(ctx context.Context, cluster *client.Cluster, namespace string) ([]compose.ClaimUse, error) {
-	type stored struct{ Spec struct{ Template Pod } }
 	var uses []compose.ClaimUse
 	for _, kind := range []string{"deployments", "daemonsets", "jobs"} {
-		workloads, err := ListObjects[stored](ctx, cluster, &skeinv1.GetRequest{Kind: kind, Namespace: namespace, LabelSelector: Selector(namespace)})
+		workloads, err := ListObjects[Templated](ctx, cluster, &skeinv1.GetRequest{Kind: kind, Namespace: namespace, LabelSelector: Selector(namespace)})
 		if err != nil {
 			return nil, err
 		}
 		for _, w := range workloads {
-			filled := strings.Split(w.Spec.Template.Metadata.Annotations["skein.dev/image-files"], ",")
-			for _, m := range w.Spec.Template.Mounts() {
+			filled := strings.Split(w.Spec.Template.Annotations["skein.dev/image-files"], ",")
+			for _, m := range Mounts(&w.Spec.Template.Spec) {
 				if m.Claim != "" {
 					uses = append(uses, compose.ClaimUse{Claim: m.Claim, Container: m.Container, Target: m.Target, ReadOnly: m.ReadOnly, FromImage: slices.Contains(filled, m.Claim)})
 				}

@@ -17,14 +17,6 @@ import (
 // CopyOfAnnotation, on the Namespace of a preview, names its source.
 const CopyOfAnnotation = "skein.dev/copy-of"
 
-// Meta holds the metadata fields that Compose projects need.
-type Meta struct {
-	Name, Namespace, UID string
-	Labels, Annotations  map[string]string
-	DeletionTimestamp    string
-	OwnerReferences      []struct{ Kind, Name string }
-}
-
 // ListObjects returns the objects that a request selects.
 func ListObjects[T any](ctx context.Context, cluster *client.Cluster, request *skeinv1.GetRequest) ([]T, error) {
 	request.Format = skeinv1.Format_FORMAT_JSON

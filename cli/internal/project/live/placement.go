@@ -4,6 +4,7 @@ import (
 	"context"
 
 	"connectrpc.com/connect/v2"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/skein-dev/skein/cli/internal/client"
 	"github.com/skein-dev/skein/internal/project/inplace"
@@ -12,7 +13,7 @@ import (
 
 // A Placement is a stored ProjectPlacement.
 type Placement struct {
-	Metadata Meta
+	Metadata metav1.ObjectMeta
 	inplace.Placement
 }
 

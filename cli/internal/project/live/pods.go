@@ -7,7 +7,9 @@ import (
 	"path"
 	"slices"
 	"strings"
-	"time"
+
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/skein-dev/skein/cli/compose"
 	"github.com/skein-dev/skein/cli/internal/client"
@@ -16,37 +18,15 @@ import (
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
-// Pod holds the volume-related fields of a Pod or Pod template.
-type Pod struct {
-	Metadata Meta
-	Spec     struct {
-		NodeName                      string
-		TerminationGracePeriodSeconds int64
-		Containers, InitContainers    []struct {
-			Name         string
-			VolumeMounts []struct {
-				Name, MountPath, SubPath string
-				ReadOnly                 bool
-			}
-		}
-		Volumes []struct {
-			Name                  string
-			PersistentVolumeClaim struct{ ClaimName string }
-			HostPath              struct{ Path string }
-		}
-	}
-	Status struct {
-		Phase                                    string
-		ContainerStatuses, InitContainerStatuses []struct {
-			Name  string
-			State struct{ Running *struct{} }
-		}
-	}
+// A Templated is any workload whose Pod template is spec.template.
+type Templated struct {
+	metav1.ObjectMeta `json:"metadata"`
+	Spec              struct{ Template corev1.PodTemplateSpec }
 }
 
 // TemplateOf returns the Pod template of a service's workload.
-func TemplateOf(o compose.Object) (*Pod, error) {
-	var template Pod
+func TemplateOf(o compose.Object) (*corev1.PodTemplateSpec, error) {
+	var template corev1.PodTemplateSpec
 	data, err := json.Marshal(o.Template())
 	if err == nil {
 		err = json.Unmarshal(data, &template)
@@ -65,83 +45,62 @@ type Mount struct {
 }
 
 // Mounts returns the mounts of all containers, including init containers.
-func (p *Pod) Mounts() []Mount {
+func Mounts(pod *corev1.PodSpec) []Mount {
 	var out []Mount
-	for _, c := range slices.Concat(p.Spec.Containers, p.Spec.InitContainers) {
+	for _, c := range slices.Concat(pod.Containers, pod.InitContainers) {
 		for _, m := range c.VolumeMounts {
-			for _, v := range p.Spec.Volumes {
-				if v.Name == m.Name {
-					out = append(out, Mount{
-						Container: c.Name, Target: path.Clean(m.MountPath), SubPath: m.SubPath, ReadOnly: m.ReadOnly,
-						Volume: v.Name, Claim: v.PersistentVolumeClaim.ClaimName, HostPath: v.HostPath.Path,
-					})
-				}
+			i := slices.IndexFunc(pod.Volumes, func(v corev1.Volume) bool { return v.Name == m.Name })
+			if i < 0 {
+				continue
 			}
+
+			mount := Mount{Container: c.Name, Target: path.Clean(m.MountPath), SubPath: m.SubPath, ReadOnly: m.ReadOnly, Volume: m.Name}
+			if claim := pod.Volumes[i].PersistentVolumeClaim; claim != nil {
+				mount.Claim = claim.ClaimName
+			}
+			if host := pod.Volumes[i].HostPath; host != nil {
+				mount.HostPath = host.Path
+			}
+			out = append(out, mount)
 		}
 	}
 	return out
 }
 
 // WritesData reports whether a container can write to a claim or a host path.
-func (p *Pod) WritesData() bool {
-	return slices.ContainsFunc(p.Mounts(), func(m Mount) bool { return !m.ReadOnly && m.Claim+m.HostPath != "" })
+func WritesData(pod *corev1.Pod) bool {
+	return slices.ContainsFunc(Mounts(&pod.Spec), func(m Mount) bool { return !m.ReadOnly && m.Claim+m.HostPath != "" })
+}
+
+// IsFinished reports whether a Pod has succeeded or failed.
+func IsFinished(pod corev1.Pod) bool {
+	return pod.Status.Phase == corev1.PodSucceeded || pod.Status.Phase == corev1.PodFailed
+}
+
+// StatusOf returns the status of a container or an init container, or nil.
+func StatusOf(pod *corev1.Pod, container string) *corev1.ContainerStatus {
+	for _, status := range slices.Concat(pod.Status.ContainerStatuses, pod.Status.InitContainerStatuses) {
+		if status.Name == container {
+			return &status
+		}
+	}
+	return nil
 }
 
 // Runs reports whether a container is running, and its Pod is not terminating.
-func (p *Pod) Runs(container string) bool {
-	for _, status := range slices.Concat(p.Status.ContainerStatuses, p.Status.InitContainerStatuses) {
-		if status.Name == container {
-			return status.State.Running != nil && p.Metadata.DeletionTimestamp == ""
-		}
-	}
-	return false
+func Runs(pod *corev1.Pod, container string) bool {
+	status := StatusOf(pod, container)
+	return status != nil && status.State.Running != nil && pod.DeletionTimestamp == nil
 }
 
-func (p *Pod) Ref() *skeinv1.ObjectRef {
-	return &skeinv1.ObjectRef{Kind: "pod", Namespace: p.Metadata.Namespace, Name: p.Metadata.Name}
+// PodRef returns the reference to a Pod.
+func PodRef(pod *corev1.Pod) *skeinv1.ObjectRef {
+	return &skeinv1.ObjectRef{Kind: "pod", Namespace: pod.Namespace, Name: pod.Name}
 }
 
 // Pods returns the Pods of the current project.
-func Pods(ctx context.Context, cluster *client.Cluster) ([]Pod, error) {
-	return ListObjects[Pod](ctx, cluster, &skeinv1.GetRequest{Kind: "pods", Namespace: cluster.Namespace, LabelSelector: Selector(cluster.Namespace)})
-}
-
-// ServicePod holds the Pod fields that show the state of a Compose service.
-type ServicePod struct {
-	Metadata struct {
-		Name    string            `json:"name"`
-		Labels  map[string]string `json:"labels"`
-		Deleted *time.Time        `json:"deletionTimestamp"`
-	} `json:"metadata"`
-	Status struct {
-		Phase      string `json:"phase"`
-		Conditions []struct {
-			Type    string `json:"type"`
-			Reason  string `json:"reason"`
-			Message string `json:"message"`
-		} `json:"conditions"`
-		InitContainerStatuses []ContainerStatus `json:"initContainerStatuses"`
-		ContainerStatuses     []ContainerStatus `json:"containerStatuses"`
-	} `json:"status"`
-}
-
-type ContainerStatus struct {
-	Name        string `json:"name"`
-	Image       string `json:"image"`
-	ImageID     string `json:"imageID"`
-	ContainerID string `json:"containerID"` // set once it has started
-	State       struct {
-		Terminated *struct {
-			ExitCode int `json:"exitCode"`
-		} `json:"terminated"`
-	} `json:"state"`
-}
-
-// Exited reports whether all containers of the Pod have exited and are not being restarted.
-func (p *ServicePod) Exited() bool {
-	list := p.Status.ContainerStatuses
-	return p.Status.Phase == "Running" && p.Metadata.Deleted == nil && len(list) > 0 &&
-		!slices.ContainsFunc(list, func(s ContainerStatus) bool { return s.State.Terminated == nil })
+func Pods(ctx context.Context, cluster *client.Cluster) ([]corev1.Pod, error) {
+	return List[corev1.Pod](ctx, cluster, "pods", Selector(cluster.Namespace))
 }
 
 // ContainerRef is like PodRef, but also finds a service that runs in another service's Pod, as with

@@ -6,6 +6,7 @@ import (
 	"fmt"
 
 	"connectrpc.com/connect/v2"
+	appsv1 "k8s.io/api/apps/v1"
 
 	"github.com/skein-dev/skein/cli/compose"
 	"github.com/skein-dev/skein/cli/internal/client"
@@ -33,7 +34,7 @@ func ScheduledServices(ctx context.Context, cluster *client.Cluster, selector st
 // Workload is a project's service as it exists in the cluster before the apply.
 type Workload struct {
 	Name     string
-	Replicas *int
+	Replicas *int32
 	Text     string // the object's JSON
 
 	Scheduled bool // it is a CronJob
@@ -52,18 +53,11 @@ func Workloads(ctx context.Context, cluster *client.Cluster) ([]Workload, error)
 			return nil, err
 		}
 		for _, raw := range list {
-			var object struct {
-				Metadata struct {
-					Name string `json:"name"`
-				} `json:"metadata"`
-				Spec struct {
-					Replicas *int `json:"replicas"`
-				} `json:"spec"`
-			}
+			var object appsv1.Deployment // a DaemonSet has no replica count
 			if err := json.Unmarshal(raw, &object); err != nil {
 				return nil, fmt.Errorf("decode response: %w", err)
 			}
-			all = append(all, Workload{Name: object.Metadata.Name, Replicas: object.Spec.Replicas, Text: string(raw)})
+			all = append(all, Workload{Name: object.Name, Replicas: object.Spec.Replicas, Text: string(raw)})
 		}
 	}
 

@@ -6,6 +6,8 @@ import (
 	"net/netip"
 	"slices"
 
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
 	"github.com/skein-dev/skein/cli/internal/project/live"
 	"github.com/skein-dev/skein/cli/internal/project/movein/plan"
 	"github.com/skein-dev/skein/internal/network/packetfilter"
@@ -56,7 +58,7 @@ func readRules(ctx context.Context, pods netip.Prefix) (f plan.Firewall, err err
 // podRange returns the cluster's Pod range. It is invalid if the node runs version 0.7.0.
 func (h *host) podRange(ctx context.Context) (netip.Prefix, error) {
 	type node struct {
-		Metadata live.Meta
+		Metadata metav1.ObjectMeta
 		Status   struct {
 			Addresses []struct{ Type, Address string }
 		}

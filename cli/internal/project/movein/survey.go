@@ -8,6 +8,8 @@ import (
 	"slices"
 	"strings"
 
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
 	"github.com/skein-dev/skein/cli/compose"
 	"github.com/skein-dev/skein/cli/internal/client"
 	"github.com/skein-dev/skein/cli/internal/clierr"
@@ -182,7 +184,7 @@ func planNote(warning string) string {
 // listNames returns the objects of some kinds in the cluster's namespace, as KIND/NAME.
 func listNames(ctx context.Context, cluster *client.Cluster, kinds ...string) (names []string, _ error) {
 	for _, kind := range kinds {
-		objects, err := live.List[struct{ Metadata live.Meta }](ctx, cluster, kind, "")
+		objects, err := live.List[struct{ Metadata metav1.ObjectMeta }](ctx, cluster, kind, "")
 		if err != nil {
 			return nil, err
 		}
@@ -266,7 +268,7 @@ func (h *host) servicePorts(ctx context.Context) (taken []plan.TakenPort, _ erro
 	}
 
 	type service struct {
-		Metadata live.Meta
+		Metadata metav1.ObjectMeta
 		Spec     struct {
 			Type  string
 			Ports []struct {
@@ -302,7 +304,7 @@ func (h *host) routerPorts(ctx context.Context) (taken []plan.TakenPort, _ error
 // programPorts returns the ports on which programs of the other nodes listen.
 func (h *host) programPorts(ctx context.Context) (taken []plan.TakenPort, _ error) {
 	type node struct {
-		Metadata live.Meta
+		Metadata metav1.ObjectMeta
 		Status   struct {
 			Addresses []struct{ Type, Address string }
 		}

@@ -10,11 +10,12 @@ import (
 	"slices"
 	"strings"
 
+	corev1 "k8s.io/api/core/v1"
+
 	"github.com/skein-dev/skein/cli/internal/client"
 	"github.com/skein-dev/skein/cli/internal/clierr"
 	"github.com/skein-dev/skein/cli/internal/dockerjournal"
 	"github.com/skein-dev/skein/cli/internal/handover"
-	"github.com/skein-dev/skein/cli/internal/project/live"
 	"github.com/skein-dev/skein/cli/internal/project/options"
 	"github.com/skein-dev/skein/cli/internal/project/reservation"
 	"github.com/skein-dev/skein/cli/internal/releasewatch"
@@ -40,8 +41,8 @@ type command struct {
 	cluster *client.Cluster
 	compose composeRunner // nil if the host has no "docker compose"
 
-	pods    []live.Pod // of all namespaces
-	planned []*plan    // of all groups, so far
+	pods    []corev1.Pod // of all namespaces
+	planned []*plan      // of all groups, so far
 }
 
 // Run moves projects to Docker, or continues their move.

@@ -4,6 +4,8 @@ import (
 	"context"
 	"slices"
 
+	corev1 "k8s.io/api/core/v1"
+
 	"github.com/skein-dev/skein/cli/compose"
 	"github.com/skein-dev/skein/cli/internal/clierr"
 	"github.com/skein-dev/skein/cli/internal/project/live"
@@ -12,8 +14,8 @@ import (
 )
 
 func (c *command) readPods(ctx context.Context) error {
-	pods, err := live.ListObjects[live.Pod](ctx, c.cluster, &skeinv1.GetRequest{Kind: "pods", AllNamespaces: true})
-	c.pods = slices.DeleteFunc(pods, func(p live.Pod) bool { return p.Status.Phase == "Succeeded" || p.Status.Phase == "Failed" })
+	pods, err := live.ListObjects[corev1.Pod](ctx, c.cluster, &skeinv1.GetRequest{Kind: "pods", AllNamespaces: true})
+	c.pods = slices.DeleteFunc(pods, live.IsFinished)
 	return err
 }
 
@@ -31,8 +33,8 @@ func (c *command) checkNeighbors(p *plan) error {
 	p.dropSkipped()
 
 	for _, pod := range c.pods {
-		if meta := pod.Metadata; meta.Namespace == p.namespace && meta.Labels[compose.PartOf] != p.namespace {
-			p.warn("pod %s is not part of the Compose project, but stops too; no Pod of its namespace starts while Docker has the project", meta.Name)
+		if pod.Namespace == p.namespace && pod.Labels[compose.PartOf] != p.namespace {
+			p.warn("pod %s is not part of the Compose project, but stops too; no Pod of its namespace starts while Docker has the project", pod.Name)
 		}
 	}
 	return nil
@@ -49,12 +51,12 @@ func (c *command) checkPods(p *plan, v *volume) error {
 		return m.HostPath != "" && volumeswap.Contains(v.Path, resolveLinks(m.HostPath))
 	}
 	for _, pod := range c.pods {
-		namespace := pod.Metadata.Namespace
-		if namespace == p.namespace || pod.Spec.NodeName != c.Node || !slices.ContainsFunc(pod.Mounts(), isReplaced) {
+		namespace := pod.Namespace
+		if namespace == p.namespace || pod.Spec.NodeName != c.Node || !slices.ContainsFunc(live.Mounts(&pod.Spec), isReplaced) {
 			continue
 		}
 		if !p.skipReadOnly(v, namespace) {
-			return clierr.Failed(hintShared, "volume %s would replace %s, where pod %s/%s has its files", v.Claim, v.Path, namespace, pod.Metadata.Name)
+			return clierr.Failed(hintShared, "volume %s would replace %s, where pod %s/%s has its files", v.Claim, v.Path, namespace, pod.Name)
 		}
 	}
 	return nil

@@ -8,8 +8,9 @@ import (
 	"strings"
 	"testing"
 
+	corev1 "k8s.io/api/core/v1"
+
 	"github.com/skein-dev/skein/cli/internal/handover"
-	"github.com/skein-dev/skein/cli/internal/project/live"
 	"github.com/skein-dev/skein/internal/docker/dockerengine"
 	"github.com/skein-dev/skein/internal/docker/dockerengine/enginetest"
 	"github.com/skein-dev/skein/internal/docker/dockerproject"
@@ -19,7 +20,7 @@ import (
 func (w *world) addPod(namespace, node, path string) {
 	const document = `{"metadata": {"namespace": %q, "name": "app"}, "spec": {"nodeName": %q,
 		"containers": [{"volumeMounts": [{"name": "v", "mountPath": "/v"}]}], "volumes": [{"name": "v", "hostPath": {"path": %q}}]}}`
-	var pod live.Pod
+	var pod corev1.Pod
 	w.check(json.Unmarshal(fmt.Appendf(nil, document, namespace, node, path), &pod))
 	w.pods = append(w.pods, pod)
 }

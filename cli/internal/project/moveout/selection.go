@@ -6,6 +6,8 @@ import (
 	"maps"
 	"slices"
 
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
 	"github.com/skein-dev/skein/cli/compose"
 	"github.com/skein-dev/skein/cli/internal/clierr"
 	"github.com/skein-dev/skein/cli/internal/dockerjournal"
@@ -56,7 +58,7 @@ func (c *command) readInventory(ctx context.Context) (*inventory, error) {
 		inv.exists[record.Namespace] = true
 	}
 
-	namespaces, err := live.ListObjects[struct{ Metadata live.Meta }](ctx, c.cluster, &skeinv1.GetRequest{Kind: "namespaces"})
+	namespaces, err := live.ListObjects[struct{ Metadata metav1.ObjectMeta }](ctx, c.cluster, &skeinv1.GetRequest{Kind: "namespaces"})
 	if err != nil {
 		return nil, err
 	}
@@ -74,7 +76,7 @@ func (c *command) readInventory(ctx context.Context) (*inventory, error) {
 		}
 		for _, w := range list {
 			if namespace := w.Metadata.Namespace; inv.exists[namespace] && !isPreview[namespace] {
-				inv.networks[namespace] = append(inv.networks[namespace], compose.NetworkLabels(w.Spec.Template.Metadata.Labels)...)
+				inv.networks[namespace] = append(inv.networks[namespace], compose.NetworkLabels(w.Spec.Template.Labels)...)
 			}
 		}
 	}

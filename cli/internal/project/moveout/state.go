@@ -3,8 +3,11 @@ package moveout
 import (
 	"cmp"
 	"context"
-	"encoding/json"
 	"slices"
+
+	batchv1 "k8s.io/api/batch/v1"
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/skein-dev/skein/cli/compose"
 	"github.com/skein-dev/skein/cli/internal/client"
@@ -103,41 +106,18 @@ type claim struct {
 	volume      *skeinv1.VolumeInfo
 }
 
-// A pod is a Pod or a Pod template.
-type pod struct {
-	live.Pod
-	details struct {
-		Spec struct {
-			Containers, InitContainers []struct{ Name, Image string }
-		}
-		Status struct {
-			ContainerStatuses, InitContainerStatuses []struct {
-				Name  string
-				Ready bool
-			}
-		}
-	}
+func isReady(pod *corev1.Pod, container string) bool {
+	status := live.StatusOf(pod, container)
+	return status != nil && (status.Ready || pod.Status.Phase == corev1.PodSucceeded)
 }
 
-func (p *pod) UnmarshalJSON(data []byte) error {
-	return cmp.Or(json.Unmarshal(data, &p.Pod), json.Unmarshal(data, &p.details))
-}
-
-func (p *pod) isReady(container string) bool {
-	for _, status := range slices.Concat(p.details.Status.ContainerStatuses, p.details.Status.InitContainerStatuses) {
-		if status.Name == container {
-			return status.Ready || p.Status.Phase == "Succeeded"
-		}
-	}
-	return false
-}
-
+// A workload is a Deployment, a DaemonSet, a Job or a CronJob.
 type workload struct {
-	Metadata live.Meta
+	Metadata metav1.ObjectMeta
 	Spec     struct {
 		Replicas    *int
-		Template    pod
-		JobTemplate struct{ Spec struct{ Template pod } }
+		Template    corev1.PodTemplateSpec
+		JobTemplate batchv1.JobTemplateSpec
 	}
 }
 
@@ -166,7 +146,7 @@ func readState(ctx context.Context, cluster *client.Cluster, record *dockerproje
 }
 
 func (s *state) readServices(ctx context.Context, cluster *client.Cluster) error {
-	pods, err := live.List[pod](ctx, cluster, "pods", live.Selector(s.namespace))
+	pods, err := live.List[corev1.Pod](ctx, cluster, "pods", live.Selector(s.namespace))
 	if err != nil {
 		return err
 	}
@@ -191,26 +171,26 @@ func (s *state) readServices(ctx context.Context, cluster *client.Cluster) error
 const asleepAnnotation = "skein.dev/asleep"
 
 // addWorkload prefers a running Pod to the template, which may be that of a failed rollout.
-func (s *state) addWorkload(kind string, w *workload, pods []pod) {
+func (s *state) addWorkload(kind string, w *workload, pods []corev1.Pod) {
 	spec := &w.Spec.Template
 	if kind == "cronjobs" {
 		spec = &w.Spec.JobTemplate.Spec.Template
 	}
-	app := spec.Metadata.Labels["app"]
-	pods = slices.DeleteFunc(slices.Clone(pods), func(p pod) bool {
-		return p.Metadata.Labels["app"] != app || p.Metadata.DeletionTimestamp != "" || len(p.Metadata.OwnerReferences) == 0
+	app := spec.Labels["app"]
+	pods = slices.DeleteFunc(slices.Clone(pods), func(p corev1.Pod) bool {
+		return p.Labels["app"] != app || p.DeletionTimestamp != nil || len(p.OwnerReferences) == 0
 	})
 
 	var digests map[string]string
-	if i := slices.IndexFunc(pods, func(p pod) bool { return p.Status.Phase == "Running" }); i >= 0 {
-		spec = &pods[i]
-		digests = compose.PinnedDigests(spec.Metadata.Annotations)
+	if i := slices.IndexFunc(pods, func(p corev1.Pod) bool { return p.Status.Phase == corev1.PodRunning }); i >= 0 {
+		spec = &corev1.PodTemplateSpec{ObjectMeta: pods[i].ObjectMeta, Spec: pods[i].Spec}
+		digests = compose.PinnedDigests(spec.Annotations)
 	}
 
 	var indexes []int
 	for _, p := range pods {
-		if p.Status.Phase != "Succeeded" && p.Status.Phase != "Failed" {
-			indexes = append(indexes, mountopts.Replica(p.Metadata.Annotations))
+		if !live.IsFinished(p) {
+			indexes = append(indexes, mountopts.Replica(p.Annotations))
 		}
 	}
 
@@ -220,15 +200,15 @@ func (s *state) addWorkload(kind string, w *workload, pods []pod) {
 		replicas = max(replicas, 1)
 	}
 
-	for _, c := range slices.Concat(spec.details.Spec.Containers, spec.details.Spec.InitContainers) {
+	for _, c := range slices.Concat(spec.Spec.Containers, spec.Spec.InitContainers) {
 		if s.service(c.Name) != nil {
 			continue
 		}
 		s.services = append(s.services, service{
 			name: c.Name, image: c.Image, digest: digests[c.Image], node: spec.Spec.NodeName,
 			replicas: replicas, indexes: indexes, scheduled: kind == "cronjobs",
-			unready: shouldRun && !slices.ContainsFunc(pods, func(p pod) bool { return p.isReady(c.Name) }),
-			mounts:  slices.DeleteFunc(spec.Mounts(), func(m live.Mount) bool { return m.Container != c.Name }),
+			unready: shouldRun && !slices.ContainsFunc(pods, func(p corev1.Pod) bool { return isReady(&p, c.Name) }),
+			mounts:  slices.DeleteFunc(live.Mounts(&spec.Spec), func(m live.Mount) bool { return m.Container != c.Name }),
 		})
 	}
 }

@@ -4,8 +4,9 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
 	"time"
+
+	corev1 "k8s.io/api/core/v1"
 
 	"github.com/skein-dev/skein/cli/compose"
 	"github.com/skein-dev/skein/cli/internal/clierr"
@@ -44,23 +45,22 @@ var errGoalMet = errors.New("the dependency is met")
 // failed to satisfy it, and nil if the outcome is still open. It never returns errGoalMet for the
 // condition Healthy. That condition requires all replicas to be ready, so it is left to the
 // server-side wait.
-func podVerdict(p *live.ServicePod, d compose.Dependency) error {
-	list := slices.Concat(p.Status.InitContainerStatuses, p.Status.ContainerStatuses)
-	i := slices.IndexFunc(list, func(s live.ContainerStatus) bool { return s.Name == d.Container })
-	if i < 0 || list[i].ContainerID == "" {
+func podVerdict(p *corev1.Pod, d compose.Dependency) error {
+	status := live.StatusOf(p, d.Container)
+	if status == nil || status.ContainerID == "" {
 		return nil
 	}
 	fail := func(format string, args ...any) error {
-		return &clierr.Failure{Message: "dependency " + d.Service + " " + fmt.Sprintf(format, args...), Hint: "skein logs " + p.Metadata.Name, Code: clierr.ExitNotConverged}
+		return &clierr.Failure{Message: "dependency " + d.Service + " " + fmt.Sprintf(format, args...), Hint: "skein logs " + p.Name, Code: clierr.ExitNotConverged}
 	}
-	switch exit := list[i].State.Terminated; {
+	switch exit := status.State.Terminated; {
 	case d.Condition == depgraph.Started, d.Condition == depgraph.Completed && exit != nil && exit.ExitCode == 0:
 		return errGoalMet
 	case exit != nil:
 		return fail("exited with code %d", exit.ExitCode)
 	}
 	for _, c := range p.Status.Conditions {
-		if d.Condition == depgraph.Healthy && c.Type == "Ready" && c.Reason == "Unhealthy" {
+		if d.Condition == depgraph.Healthy && c.Type == corev1.PodReady && c.Reason == "Unhealthy" {
 			return fail("is unhealthy: %s", c.Message)
 		}
 	}
@@ -86,12 +86,12 @@ func (p *Part) await(ctx context.Context, d compose.Dependency, shown map[string
 	}
 
 	check := func(ctx context.Context) error {
-		pods, err := live.List[live.ServicePod](ctx, p.cluster, "pods", compose.PartOf+"="+p.cluster.Namespace+",app="+workload.App())
+		pods, err := live.List[corev1.Pod](ctx, p.cluster, "pods", compose.PartOf+"="+p.cluster.Namespace+",app="+workload.App())
 		if err != nil {
 			return nil //nolint:nilerr // the server-side wait reports persistent failures
 		}
 		for _, pod := range pods {
-			if err := podVerdict(&pod, d); err != nil && !p.outdatedPods[pod.Metadata.Name] && pod.Metadata.Deleted == nil {
+			if err := podVerdict(&pod, d); err != nil && !p.outdatedPods[pod.Name] && pod.DeletionTimestamp == nil {
 				return err
 			}
 		}

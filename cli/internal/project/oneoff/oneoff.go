@@ -144,7 +144,7 @@ func (p *Part) findOutdatedPods(ctx context.Context, actions map[string]string) 
 	pods, err := live.Pods(ctx, p.cluster)
 	p.outdatedPods = map[string]bool{}
 	for _, pod := range pods {
-		p.outdatedPods[pod.Metadata.Name] = restarts[pod.Metadata.Labels["app"]]
+		p.outdatedPods[pod.Name] = restarts[pod.Labels["app"]]
 	}
 	return err
 }

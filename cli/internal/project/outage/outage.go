@@ -6,6 +6,8 @@ import (
 	"fmt"
 	"slices"
 
+	corev1 "k8s.io/api/core/v1"
+
 	"github.com/skein-dev/skein/cli/compose"
 	"github.com/skein-dev/skein/cli/internal/client"
 	"github.com/skein-dev/skein/cli/internal/project/live"
@@ -34,7 +36,7 @@ func Watch(ctx context.Context, opt *options.Options, cluster *client.Cluster, p
 }
 
 // wasInterrupted reports whether all Pods of a service were replaced at once.
-func wasInterrupted(outage compose.Outage, before, after []live.Pod) bool {
+func wasInterrupted(outage compose.Outage, before, after []corev1.Pod) bool {
 	old := runningPods(before, outage.App)
 	current := runningPods(after, outage.App)
 	kept := slices.ContainsFunc(current, func(name string) bool { return slices.Contains(old, name) })
@@ -42,10 +44,10 @@ func wasInterrupted(outage compose.Outage, before, after []live.Pod) bool {
 }
 
 // runningPods returns the names of a workload's Pods whose main container runs.
-func runningPods(pods []live.Pod, app string) (names []string) {
+func runningPods(pods []corev1.Pod, app string) (names []string) {
 	for _, pod := range pods {
-		if pod.Metadata.Labels["app"] == app && pod.Runs(app) {
-			names = append(names, pod.Metadata.Name)
+		if pod.Labels["app"] == app && live.Runs(&pod, app) {
+			names = append(names, pod.Name)
 		}
 	}
 	return names

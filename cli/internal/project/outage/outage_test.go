@@ -6,17 +6,18 @@ import (
 	"strings"
 	"testing"
 
+	corev1 "k8s.io/api/core/v1"
+
 	"github.com/skein-dev/skein/cli/compose"
-	"github.com/skein-dev/skein/cli/internal/project/live"
 )
 
 func TestWasInterrupted(t *testing.T) {
 	t.Parallel()
-	running := func(names string) (pods []live.Pod) {
+	running := func(names string) (pods []corev1.Pod) {
 		for name := range strings.FieldsSeq(names) {
 			app, _, _ := strings.Cut(name, "-")
 			text := fmt.Sprintf(`{"metadata":{"name":%q,"labels":{"app":%q}},"status":{"containerStatuses":[{"name":%[2]q,"state":{"running":{}}}]}}`, name, app)
-			var pod live.Pod
+			var pod corev1.Pod
 			if err := json.Unmarshal([]byte(text), &pod); err != nil {
 				t.Fatal(err)
 			}

@@ -8,6 +8,8 @@ import (
 	"slices"
 	"strings"
 
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
 	"github.com/skein-dev/skein/cli/compose"
 	"github.com/skein-dev/skein/cli/internal/client"
 	"github.com/skein-dev/skein/cli/internal/clierr"
@@ -74,7 +76,7 @@ func Request(ctx context.Context, opt *options.Options) (*compose.InPlace, error
 }
 
 type node struct {
-	Metadata live.Meta
+	Metadata metav1.ObjectMeta
 	Status   struct {
 		NodeInfo struct{ MachineID, BootID string }
 	}

@@ -58,11 +58,11 @@ func findSuccessor(project *compose.Manifest, existing []live.Workload, names []
 		if !slices.Contains(names, w.Name) || w.Scheduled || stopped {
 			continue
 		}
-		var stored struct{ Spec struct{ Template live.Pod } }
+		var stored live.Templated
 		if err := json.Unmarshal([]byte(w.Text), &stored); err != nil {
 			return nil, fmt.Errorf("read the mounts of %s: %w", w.Name, err)
 		}
-		for _, m := range stored.Spec.Template.Mounts() {
+		for _, m := range live.Mounts(&stored.Spec.Template.Spec) {
 			if expectsOneWriter(project, m) {
 				written = append(written, successor{orphan: w.Name, mount: m})
 			}
@@ -78,7 +78,7 @@ func findSuccessor(project *compose.Manifest, existing []live.Workload, names []
 		if err != nil {
 			return nil, err
 		}
-		for _, m := range template.Mounts() {
+		for _, m := range live.Mounts(&template.Spec) {
 			i := slices.IndexFunc(written, func(w successor) bool {
 				sameStorage := w.mount.Claim == m.Claim && w.mount.HostPath == m.HostPath
 				return sameStorage && w.mount.SubPath == m.SubPath && w.mount.Target == m.Target

@@ -72,7 +72,7 @@ func TestFindSuccessor(t *testing.T) {
 			var orphan live.Workload
 			orphan.Name, orphan.Text = encode("Deployment", tt.orphan)
 			if tt.stopped {
-				orphan.Replicas = new(int)
+				orphan.Replicas = new(int32)
 			}
 			existing := []live.Workload{orphan}
 			if tt.applied {

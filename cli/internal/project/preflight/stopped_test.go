@@ -28,7 +28,7 @@ func TestApplyDoesNotStartAServiceThatNeedsDocker(t *testing.T) {
 			}}},
 		}
 
-		stopped := stoppedServices(project, []live.Workload{{Name: "the-app", Replicas: new(0)}})
+		stopped := stoppedServices(project, []live.Workload{{Name: "the-app", Replicas: new(int32(0))}})
 		if starts := len(stopped) > 0; starts != tc.starts {
 			t.Errorf("%s: apply starts %v", name, stopped)
 		}

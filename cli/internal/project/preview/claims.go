@@ -6,10 +6,11 @@ import (
 	"fmt"
 	"slices"
 
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
 	"github.com/skein-dev/skein/cli/compose"
 	"github.com/skein-dev/skein/cli/internal/client"
 	"github.com/skein-dev/skein/cli/internal/localfiles"
-	"github.com/skein-dev/skein/cli/internal/project/live"
 	"github.com/skein-dev/skein/cli/internal/project/volumes"
 	"github.com/skein-dev/skein/cli/internal/resource"
 	"github.com/skein-dev/skein/internal/project/inplace"
@@ -19,7 +20,7 @@ import (
 
 // A sourceClaim is a claim of the project that is copied.
 type sourceClaim struct {
-	Metadata live.Meta
+	Metadata metav1.ObjectMeta
 	Spec     struct {
 		AccessModes []string
 		Resources   map[string]any

@@ -5,9 +5,9 @@ import (
 	"testing"
 
 	"github.com/google/go-cmp/cmp"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/skein-dev/skein/cli/compose"
-	"github.com/skein-dev/skein/cli/internal/project/live"
 	"github.com/skein-dev/skein/internal/project/inplace"
 )
 
@@ -17,7 +17,7 @@ func TestMatchClaims(t *testing.T) {
 		"data": "none", "data-1a2b": "volume:data", "logs": "volume:logs", "dir-old": "dir:uploads",
 		"anon-db": "anonymous:db:/var/lib/db", "legacy": "", "archive": "", "cache": "volume:other",
 	} {
-		stored = append(stored, sourceClaim{Metadata: live.Meta{Name: name, Annotations: map[string]string{compose.SourceAnnotation: source}}})
+		stored = append(stored, sourceClaim{Metadata: metav1.ObjectMeta{Name: name, Annotations: map[string]string{compose.SourceAnnotation: source}}})
 	}
 
 	project := &compose.Manifest{
@@ -59,7 +59,7 @@ func TestMatchByMount(t *testing.T) {
 	}
 	var stored []sourceClaim
 	for name, source := range map[string]string{"data-prod": "name:data-prod", "old": "volume:old", "media-prod": ""} {
-		stored = append(stored, sourceClaim{Metadata: live.Meta{Name: name, Annotations: map[string]string{compose.SourceAnnotation: source}}})
+		stored = append(stored, sourceClaim{Metadata: metav1.ObjectMeta{Name: name, Annotations: map[string]string{compose.SourceAnnotation: source}}})
 	}
 	project := &compose.Manifest{
 		Objects:  workload("data-pr", "new", "media-pr"),
@@ -81,7 +81,7 @@ func TestMatchByMount(t *testing.T) {
 func TestClaimOfAPathInPlaceIsNotCopied(t *testing.T) {
 	var stored []sourceClaim
 	for _, name := range []string{"dir-returned", "dir-converted", "data"} {
-		stored = append(stored, sourceClaim{Metadata: live.Meta{Name: name}})
+		stored = append(stored, sourceClaim{Metadata: metav1.ObjectMeta{Name: name}})
 	}
 	placed := &inplace.Placement{Status: inplace.Status{Volumes: []inplace.Volume{{Path: "/srv/converted", Claim: "dir-converted"}}}}
 

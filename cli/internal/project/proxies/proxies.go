@@ -55,7 +55,7 @@ type namespace struct {
 	}
 }
 
-// Read returns a project's state for the converter. It does not set Unsupported.
+// Read returns a project's state for the converter.
 func Read(ctx context.Context, cluster *client.Cluster, project string) (compose.Discovery, error) {
 	state := compose.Discovery{FindProxies: sync.OnceValue(func() compose.Proxies {
 		found, err := find(ctx, cluster, project)

@@ -41,11 +41,11 @@ func (v *Setup) unsavedVolumes(name string) []unsavedVolume {
 	claim := v.Manifest.Project.Claims[i]
 	var out []unsavedVolume
 	for _, pod := range v.Pods {
-		mounted := slices.ContainsFunc(pod.Mounts(), func(m live.Mount) bool {
+		mounted := slices.ContainsFunc(live.Mounts(&pod.Spec), func(m live.Mount) bool {
 			return m.Container == claim.Container && strings.HasPrefix(claim.Target+"/", m.Target+"/")
 		})
-		if pod.Metadata.Labels["app"] == claim.App && pod.Runs(claim.Container) && !mounted && !compose.InspectedImages(pod.Metadata.Annotations) {
-			out = append(out, unsavedVolume{claim: claim, pod: pod.Ref()})
+		if pod.Labels["app"] == claim.App && live.Runs(&pod, claim.Container) && !mounted && !compose.InspectedImages(pod.Annotations) {
+			out = append(out, unsavedVolume{claim: claim, pod: live.PodRef(&pod)})
 		}
 	}
 	return out

@@ -6,6 +6,8 @@ import (
 	"slices"
 	"sync"
 
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
 	"github.com/skein-dev/skein/cli/compose"
 	"github.com/skein-dev/skein/cli/internal/client"
 	"github.com/skein-dev/skein/cli/internal/cmdutil"
@@ -52,7 +54,7 @@ func withoutPreviews(all []compose.OtherProject, project string) (others []compo
 
 // listProjects describes each namespace as a project.
 func listProjects(ctx context.Context, cluster *client.Cluster) ([]compose.OtherProject, error) {
-	namespaces, err := live.ListObjects[struct{ Metadata live.Meta }](ctx, cluster, &skeinv1.GetRequest{Kind: "namespaces"})
+	namespaces, err := live.ListObjects[struct{ Metadata metav1.ObjectMeta }](ctx, cluster, &skeinv1.GetRequest{Kind: "namespaces"})
 	if err != nil {
 		return nil, err
 	}

@@ -7,6 +7,8 @@ import (
 	"slices"
 	"strings"
 
+	corev1 "k8s.io/api/core/v1"
+
 	"github.com/skein-dev/skein/cli/compose"
 	"github.com/skein-dev/skein/cli/internal/client"
 	"github.com/skein-dev/skein/cli/internal/cmdutil"
@@ -25,7 +27,7 @@ type Setup struct {
 	Cluster  *client.Cluster
 	Manifest *manifest.Manifest
 	Request  *skeinv1.ApplyRequest
-	Pods     []live.Pod
+	Pods     []corev1.Pod
 	Wait     *wait.Waiter // enabled even with --no-wait, because later steps depend on it
 
 	volumes map[string]*skeinv1.VolumeInfo // volumes that hold data, by claim
