@@ -166,7 +166,6 @@ var leaderImports = map[string][]string{
 	"releases/undo":         {"releases/plan"},
 	"releases/observe":      belowInReleases("observe"),
 	"releases/history":      belowInReleases("history"),
-	"releases/legacy":       belowInReleases("write"),
 	"releases/monitor":      belowInReleases("write"),
 	"releases/snapshots":    belowInReleases("write"),
 	"releases/write":        belowInReleases("write"),

@@ -4,7 +4,6 @@ package labtest
 
 import (
 	"fmt"
-	"path/filepath"
 	"strings"
 	"testing"
 )
@@ -30,19 +29,7 @@ spec:
 `
 
 func TestBackupWithLostNodeSavesTheRest(t *testing.T) {
-	released := filepath.Join(releasedBin(t, release040), "skein")
 	b := startBackupLab(t, "")
-	tryReleased := func(args ...string) result {
-		cmd := b.command("skein", args...)
-		cmd.Path = released
-		return b.do(cmd)
-	}
-	expectRefused := func(want string, args ...string) {
-		t.Helper()
-		if got := tryReleased(args...); got.code != 1 || !strings.Contains(got.err, want) {
-			t.Errorf("skein %s of release 0.4.0: exit code %d, want 1 and %q\n%s%s", strings.Join(args, " "), got.code, want, got.out, got.err)
-		}
-	}
 
 	victim := b.other(b.readyPod("files").Spec.NodeName, b.awaitCluster())
 	b.apply(fmt.Sprintf(pinnedClaimApp, victim))
@@ -51,8 +38,7 @@ func TestBackupWithLostNodeSavesTheRest(t *testing.T) {
 	b.killUnpredicted("the test is about the backup", victim)
 	b.awaitNode(dataTimeout, victim, "Unknown NodeLost")
 
-	// Neither an earlier CLI nor a self-contained backup can record what is missing.
-	expectRefused("cannot create a complete backup", b.createArgs()...)
+	// A self-contained backup cannot record what is missing.
 	b.expectError(1, "--incremental saves everything else", "backup", "create", b.destination, "--recipient", b.key.recipient)
 	b.checkListed(complete)
 
@@ -65,15 +51,6 @@ func TestBackupWithLostNodeSavesTheRest(t *testing.T) {
 	contains(b.lab, "create", got.err, "is incomplete: it lacks pinned/notes\n", "on node "+victim+", which is lost",
 		"the last good copy of pinned/notes is in backup "+complete)
 	contains(b.lab, "ls", b.skein("backup", "ls", b.destination), "incomplete: lacks 1 volume")
-
-	const refusal = "has format 3"
-	expectRefused(refusal, "backup", "restore", b.destination, "--identity-file", b.key.file, "--replace")
-	expectRefused(refusal, "backup", "verify", b.destination)
-	expectRefused(refusal, "backup", "rm", filepath.Join(b.destination, id), "--force")
-
-	// The release deletes the complete backup, but not its packs, most of which the other one needs.
-	expectRefused(refusal, "backup", "rm", filepath.Join(b.destination, complete), "--force")
-	b.checkListed(id)
 
 	b.shell("default", "touch /data/newer /logs/newer")
 	restored := b.try(b.restoreArgs(id, "-n", "default", "--replace")...)

@@ -3,7 +3,6 @@
 package labtest
 
 import (
-	"path/filepath"
 	"strings"
 	"testing"
 )
@@ -91,7 +90,6 @@ func TestMoveInPlaceAndMirror(t *testing.T) {
 	s.expectNoChange()
 
 	s.checkGrant()
-	s.checkReleasedCLI()
 
 	s.expect(4, "VERSION=bad skein apply --trial")
 	notes.verify("a bad trial")
@@ -122,7 +120,6 @@ func TestMoveInPlaceAndMirror(t *testing.T) {
 	s.expect(0, "skein exec shell -- cat /site.conf", "setting")
 	s.expectNoChange()
 	s.sh("echo stale >notes/site.conf") // 0.6.0 would refuse the missing file by itself
-	s.checkReleasedCLI()
 	s.sh("rm notes/site.conf")
 
 	s.expect(0, "skein rollout undo --yes; test ! -e pgdata")
@@ -152,20 +149,6 @@ func TestMoveInPlaceAndMirror(t *testing.T) {
 	s.cutPower("h1")
 	notes.switchTo("h2")
 	notes.verify("the loss of the first server")
-}
-
-// checkReleasedCLI applies the project with 0.6.0, which would copy the bind mounts into volumes. It must
-// fail, and change nothing.
-func (s inPlaceServer) checkReleasedCLI() {
-	s.Helper()
-	s.onWorkstation("scp " + filepath.Join(releasedBin(s.T, release060), "skein") + " h1:/tmp/skein-0.6.0")
-	const listObjects = "skein get pods,persistentvolumeclaims -n notes -o name"
-	before := s.sh(listObjects)
-
-	s.expect(0, "! /tmp/skein-0.6.0 apply -f compose.yaml", "runs in place on node h1")
-	if after := s.sh(listObjects); after != before {
-		s.Errorf("the apply of 0.6.0 has replaced\n%s\nwith\n%s", before, after)
-	}
 }
 
 // checkGrant tries to reach other files of the host with the namespace's token.

@@ -108,7 +108,7 @@ func TestLocalFilesBelongToRelease(t *testing.T) {
 
 func TestReleasedCLIKeepsJobsWithLocalFiles(t *testing.T) {
 	current := bin
-	released := releasedBin(t, release050)
+	released := releasedBin(t, previousRelease)
 	l := startShellLab(t)
 	s := filesShop{l, l.writeProjectFiles(localFilesProject)}
 	takeTurns := func() {

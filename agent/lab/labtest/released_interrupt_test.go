@@ -5,7 +5,6 @@ package labtest
 import (
 	"fmt"
 	"os/exec"
-	"path/filepath"
 	"strings"
 	"syscall"
 	"testing"
@@ -68,7 +67,6 @@ func (a *pendingApply) completeMigration() {
 }
 
 func TestReleaseIsInterruptedOnlyOnRequest(t *testing.T) {
-	oldCLI := filepath.Join(releasedBin(t, release050), "skein")
 	l := startShellLab(t)
 	shop := upgradedProject{l, "shop"}
 	shop.deploy(1)
@@ -93,15 +91,12 @@ func TestReleaseIsInterruptedOnlyOnRequest(t *testing.T) {
 		shop.expect("web-2 schema-1 schema-2 schema-3")
 	})
 
-	// That CLI deletes the objects without canceling the release.
-	l.step("down with 0.5.0", func() {
+	l.step("the deletion of a service", func() {
 		apply := shop.deployHalfway(4)
-		down := l.command("skein", "down", "-p", shop.namespace)
-		down.Path = oldCLI
-		if got := l.do(down); got.code != 0 {
-			l.Fatalf("down: exit code %d\n%s%s", got.code, got.out, got.err)
-		}
+		l.skein("delete", "deployment/web", "-n", shop.namespace)
 		apply.expectExit(1, "another command has deleted the service web")
+
+		l.skein("down", "-p", shop.namespace)
 		if left := l.skein("get", "deployments,jobs", "-n", shop.namespace, "-o", "name"); left != "" {
 			l.Errorf("these workloads exist after down:\n%s", left)
 		}

@@ -48,10 +48,10 @@ func TestReleasedCommandLinesWork(t *testing.T) {
 }
 
 func checkCommandLines(t *testing.T, release string) {
-	old := releasedBin(t, release)
 	current := bin
 	t.Cleanup(func() { bin = current })
 	if *writeReleased {
+		old := releasedBin(t, release)
 		bin = old
 		checkPage(t, release)
 		first, second := runLines(t, release, old), runLines(t, release, old)
@@ -63,9 +63,14 @@ func checkCommandLines(t *testing.T, release string) {
 		writeLines(t, release, "paths.txt", stable)
 		return
 	}
-	for _, client := range []struct{ name, dir string }{{"released client", old}, {"current client", current}} {
-		t.Run(client.name, func(t *testing.T) {
-			got := runLines(t, release, client.dir)
+
+	clients := map[string]string{"current client": current}
+	if release == previousRelease {
+		clients["released client"] = releasedBin(t, release)
+	}
+	for client, dir := range clients {
+		t.Run(client, func(t *testing.T) {
+			got := runLines(t, release, dir)
 			if diff := cmp.Diff(readLines(t, release, "codes.txt"), got.codes); diff != "" {
 				t.Errorf("exit codes (-released +got):\n%s", diff)
 			}

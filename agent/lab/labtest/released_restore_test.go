@@ -8,10 +8,9 @@ import (
 	"testing"
 )
 
-// Release 0.6.0 cannot stage a restore, so both sides must be newer to use StagedRestoreService.
 func TestUpgradeFromReleaseLetsBothCLIsRestore(t *testing.T) {
 	current := bin
-	released := releasedBin(t, release060)
+	released := releasedBin(t, previousRelease)
 	bin = released
 	t.Cleanup(func() { bin = current })
 
@@ -19,14 +18,14 @@ func TestUpgradeFromReleaseLetsBothCLIsRestore(t *testing.T) {
 	b.change()
 	id := b.backUp()
 
-	restore := func(cli string, wantStaged bool) {
+	restore := func(cli string) {
 		t.Helper()
 		bin = cli
 		b.shell("default", "touch /data/newer /logs/newer")
 		out := b.skein(b.restoreArgs(id, "--replace")...)
 		b.checkFiles("default", id)
-		if staged := strings.Contains(out, "verified the data of"); staged != wantStaged {
-			t.Errorf("the restore was staged: %t, want %t\n%s", staged, wantStaged, out)
+		if !strings.Contains(out, "verified the data of") {
+			t.Errorf("the restore was not staged:\n%s", out)
 		}
 	}
 	upgrade := func(nodes ...string) {
@@ -38,18 +37,12 @@ func TestUpgradeFromReleaseLetsBothCLIsRestore(t *testing.T) {
 		b.awaitCluster()
 	}
 
-	restore(current, false)
+	restore(current)
 
 	upgrade(threeNodes[:2]...)
-	restore(current, false)
+	restore(current)
 
 	upgrade(threeNodes[2])
-	b.await(recoveryTimeout, "the format to be raised", func() string {
-		if got := b.raisedFormats(); strings.Contains(got, " 15") {
-			return got
-		}
-		return ""
-	})
-	restore(released, false)
-	restore(current, true)
+	restore(released)
+	restore(current)
 }

@@ -52,7 +52,7 @@ const (
 
 func TestUpgradeFromReleaseKeepsTrialsAndRejectedImages(t *testing.T) {
 	newCLI := bin
-	oldCLI := releasedBin(t, release060)
+	oldCLI := releasedBin(t, previousRelease)
 	bin = oldCLI
 	t.Cleanup(func() { bin = newCLI })
 
@@ -62,7 +62,7 @@ func TestUpgradeFromReleaseKeepsTrialsAndRejectedImages(t *testing.T) {
 	shop := deployTriedProject(l, registry, "shop")
 	wiki := deployTriedProject(l, registry, "wiki")
 
-	t.Log("0.6.0 rejects an image of the shop, and cannot undo a trial of the wiki")
+	t.Log("the previous release rejects an image of the shop, and cannot undo a trial of the wiki")
 	shop.appendLine("a")
 	shop.beginTrial(2, crashingProgram)
 	shop.letStart(2)
@@ -105,7 +105,7 @@ func TestUpgradeFromReleaseKeepsTrialsAndRejectedImages(t *testing.T) {
 	finishOld := shop.startWaitingApply(oldCLI)
 	finishNew := shop.startWaitingApply(newCLI)
 	shop.letStart(4)
-	contains(l, "the old CLI", finishOld(1), "another release has replaced the image", "run the command again")
+	finishOld(0)
 	finishNew(0)
 
 	shop.applyUnchanged(oldCLI, newCLI)
@@ -153,7 +153,7 @@ func deployTriedProject(l *lab, registry, namespace string) *triedProject {
 	return p
 }
 
-// publish moves the tag to a plain manifest, because 0.6.0 cannot update to an OCI index.
+// publish moves the tag.
 func (p *triedProject) publish(version int, program string) {
 	p.Helper()
 	busybox := hostPrograms(p.T, "busybox")["bin/busybox"]

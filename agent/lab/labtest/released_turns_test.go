@@ -7,7 +7,6 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/google/go-cmp/cmp"
 	v1 "github.com/google/go-containerregistry/pkg/v1"
@@ -37,7 +36,7 @@ volumes:
   data:
 `
 
-// importOrdinaryImage imports app:1. The old CLI runs its "sleep" to write into a volume.
+// importOrdinaryImage imports app:1. The CLI of 0.5.0 runs its "sleep" to write into a volume.
 func importOrdinaryImage(l *lab) {
 	l.Helper()
 	busybox := hostPrograms(l.T, "busybox")["bin/busybox"]
@@ -125,9 +124,12 @@ func (p *sharedProject) expectLog(lines string) {
 	}
 }
 
-// In 0.5.0 the CLI runs a release, and in this build the leader does. Only the old CLI touches the
-// project "shop" before the upgrade. Both CLIs take turns with the project "turns" throughout.
-func TestUpgradeFromReleaseLetsBothCLIsDeploy(t *testing.T) {
+func inputsOf(version, settings int) projectInputs {
+	return projectInputs{env: version, shared: version, migrations: version, settings: settings}
+}
+
+// In 0.5.0 the CLI ran a release, so its history has no runs.
+func TestUpgradeFromReleaseKeepsHistoryWithoutRuns(t *testing.T) {
 	newCLI := bin
 	oldCLI := releasedBin(t, release050)
 	bin = oldCLI
@@ -137,30 +139,62 @@ func TestUpgradeFromReleaseLetsBothCLIsDeploy(t *testing.T) {
 	l.turnOnMirrorDefault()
 	importOrdinaryImage(l)
 	shop := &sharedProject{upgradedProject: upgradedProject{l, "shop"}}
-	turns := &sharedProject{upgradedProject: upgradedProject{l, "turns"}}
-	version := func(n, settings int) projectInputs {
-		return projectInputs{env: n, shared: n, migrations: n, settings: settings}
-	}
-
-	t.Log("before the upgrade")
-	shop.apply(oldCLI, version(1, 1))
+	shop.apply(oldCLI, inputsOf(1, 1))
 	shop.appendLine("a")
-	shop.apply(oldCLI, version(2, 2))
+	shop.apply(oldCLI, inputsOf(2, 2))
 	shop.appendLine("b")
-	shop.apply(oldCLI, version(3, 2))
+	shop.apply(oldCLI, inputsOf(3, 2))
 	shop.expectLog("m1 a m2 b m3")
 
-	turns.apply(newCLI, version(1, 1))
+	bin = newCLI
+	l.expectError(1, "the cluster is from a release before 0.7.0", "rollout", "undo", "--yes", "-p", shop.namespace)
+	l.upgrade(release050, threeNodes...)
+	l.awaitCluster()
+
+	if out := shop.apply(newCLI, shop.inputs); strings.Contains(out, "recorded") { // it also waits for the restarted Pods
+		t.Error("an unchanged apply has recorded a release")
+	}
+	shop.expectLog("m1 a m2 b m3")
+
+	refused := l.command("skein", "apply", "-f", l.writeProjectFiles(map[string]string{"compose.yaml": `services: {web: {image: "app:1"}}`}), "-p", "refused")
+	refused.Path = filepath.Join(oldCLI, "skein")
+	if got := l.do(refused); got.code == 0 || !strings.Contains(got.err, "from a release before 0.7.0") {
+		t.Errorf("apply with the CLI of 0.5.0: exit code %d, want a refusal\n%s%s", got.code, got.out, got.err)
+	}
+
+	shop.undo(newCLI, inputsOf(2, 2), "--data")
+	shop.expectLog("m1 a m2 b")
+
+	// 0.5.0 has kept no earlier version of the file that it edited.
+	contains(l, "undo", shop.undo(newCLI, inputsOf(1, 2), "--data", "--to-revision", "1"), "settings.conf keeps its newer version")
+	shop.expectLog("m1 a")
+	shop.apply(newCLI, inputsOf(1, 1))
+	shop.expectLog("m1 a m1")
+}
+
+func TestUpgradeFromReleaseLetsBothCLIsDeploy(t *testing.T) {
+	newCLI := bin
+	oldCLI := releasedBin(t, previousRelease)
+	bin = oldCLI
+	t.Cleanup(func() { bin = newCLI })
+
+	l := startLab(t, 3)
+	l.turnOnMirrorDefault()
+	importOrdinaryImage(l)
+	turns := &sharedProject{upgradedProject: upgradedProject{l, "turns"}}
+
+	t.Log("before the upgrade")
+	turns.apply(newCLI, inputsOf(1, 1))
 	turns.applyUnchanged(oldCLI)
-	turns.apply(oldCLI, version(2, 2))
+	turns.apply(oldCLI, inputsOf(2, 2))
 	turns.applyUnchanged(newCLI)
-	turns.apply(newCLI, projectInputs{env: 3, shared: 2, settings: 2, migrations: 3})
+	turns.apply(newCLI, inputsOf(3, 2))
 	turns.applyUnchanged(oldCLI, newCLI)
 	turns.expectLog("m1 m2 m3")
-	turns.undo(newCLI, version(2, 2), "--data")
+	turns.undo(newCLI, inputsOf(2, 2), "--data")
 	turns.expectLog("m1 m2")
 
-	// In both versions, the first apply after an undo with data runs the migration again.
+	// The first apply after an undo with data runs the migration again.
 	turns.apply(oldCLI, turns.inputs)
 	turns.expectLog("m1 m2 m2")
 
@@ -168,57 +202,36 @@ func TestUpgradeFromReleaseLetsBothCLIsDeploy(t *testing.T) {
 	bin = newCLI
 	program := filepath.Join(newCLI, "skeind")
 	build := l.programVersion(program)
-	untouched := shop.workloads()
 	last := upgradeAllButOneFollower(l, program, build)
 
-	turns.apply(newCLI, version(4, 2))
-	turns.applyUnchanged(newCLI)
-	turns.apply(oldCLI, version(5, 2))
+	turns.apply(newCLI, inputsOf(4, 2))
+	turns.applyUnchanged(oldCLI)
+	turns.apply(oldCLI, inputsOf(5, 2))
 	turns.applyUnchanged(newCLI)
 	turns.expectLog("m1 m2 m2 m4 m5")
-	turns.undo(oldCLI, version(4, 2))
+	turns.undo(oldCLI, inputsOf(4, 2))
 	turns.expectLog("m1 m2 m2 m4 m5")
-	turns.undo(newCLI, version(4, 2), "--data")
+	turns.undo(newCLI, inputsOf(4, 2), "--data")
 	turns.expectLog("m1 m2 m2 m4")
-	turns.apply(newCLI, version(5, 2))
+	turns.apply(newCLI, inputsOf(5, 2))
 
 	t.Log("after the upgrade")
 	l.reload(last, program, build)
 	l.awaitCluster()
-	awaitLeaderRunsReleases(l)
-	if diff := cmp.Diff(untouched, shop.workloads()); diff != "" {
-		t.Errorf("the upgrade has changed the Pods or Jobs (-before +after):\n%s", diff)
-	}
-
-	shop.applyUnchanged(newCLI, oldCLI)
-	shop.expectLog("m1 a m2 b m3")
-	shop.undo(newCLI, version(2, 2), "--data")
-	shop.expectLog("m1 a m2 b")
-
-	// 0.5.0 has kept no earlier version of the file that it edited.
-	contains(l, "undo", shop.undo(newCLI, version(1, 2), "--data", "--to-revision", "1"), "settings.conf keeps its newer version")
-	shop.expectLog("m1 a")
-	shop.apply(newCLI, version(1, 1))
-	shop.expectLog("m1 a m1")
-
-	turns.applyUnchanged(newCLI)
-
-	// The old CLI gives a shared file its plain name again, which restarts its services once.
-	contains(l, "apply", turns.apply(oldCLI, turns.inputs), "secret/shared-conf created")
 	turns.applyUnchanged(newCLI, oldCLI)
 	turns.expectLog("m1 m2 m2 m4 m5")
 
 	turns.apply(newCLI, projectInputs{env: 5, shared: 5, settings: 6, migrations: 6})
 	turns.applyUnchanged(oldCLI, newCLI)
 	turns.expectLog("m1 m2 m2 m4 m5 m6")
-	turns.undo(oldCLI, version(5, 2), "--data")
+	turns.undo(oldCLI, inputsOf(5, 2), "--data")
 	turns.expectLog("m1 m2 m2 m4 m5")
 
-	turns.apply(newCLI, version(7, 7))
-	turns.apply(oldCLI, version(8, 8))
+	turns.apply(newCLI, inputsOf(7, 7))
+	turns.apply(oldCLI, inputsOf(8, 8))
 	turns.applyUnchanged(newCLI)
 	turns.expectLog("m1 m2 m2 m4 m5 m7 m8")
-	turns.undo(newCLI, version(7, 7))
+	turns.undo(newCLI, inputsOf(7, 7))
 	turns.expectLog("m1 m2 m2 m4 m5 m7 m8")
 }
 
@@ -242,16 +255,4 @@ func upgradeAllButOneFollower(l *lab, program, version string) string {
 	})
 	l.awaitCluster()
 	return last
-}
-
-// awaitLeaderRunsReleases waits until the stored format has been raised.
-func awaitLeaderRunsReleases(l *lab) {
-	l.Helper()
-	l.await(time.Minute, "the leader to run releases", func() string {
-		dir := l.writeProjectFiles(map[string]string{"compose.yaml": `services: {web: {image: "app:1"}}`})
-		if got := l.try("apply", "-f", dir, "-p", "unused", "--dry-run"); !strings.Contains(got.err, "Starts:") {
-			return "a dry run prints no plan: " + got.err
-		}
-		return ""
-	})
 }

@@ -627,6 +627,27 @@ func TestApplyReplacesStuckUndoAfterDown(t *testing.T) {
 	})
 }
 
+func TestPartOfProjectDoesNotReplaceStuckUndo(t *testing.T) {
+	withShop(t, func(s *shop) {
+		s.blockUndo()
+		s.Delete(leadertest.DeploymentKey("db"))
+		s.Delete(leadertest.DeploymentKey("web"))
+		s.run(10 * time.Second)
+
+		for _, a := range []applier{{oneOff: true}, {restricted: true}} {
+			a.s = s
+			a.id = s.newID()
+			a.keeps = true
+			_, err := a.trySubmit(serviceManifest("db:v1", "data", ""))
+			wantRefusal(t, err, "is stuck")
+			a.send(skeinv1.ReleaseStep_RELEASE_STEP_END)
+		}
+
+		s.run(10 * time.Second)
+		s.wantRunning()
+	})
+}
+
 func TestUndoStartsServiceThatWasStoppedBeforeRelease(t *testing.T) {
 	withShop(t, func(s *shop) {
 		s.release(1)

@@ -226,6 +226,8 @@ type applier struct {
 	id     string
 	commit *skeinv1.GitCommit
 	keeps  bool // the objects that its manifests lack
+
+	oneOff, restricted bool
 }
 
 func (s *shop) newID() string {
@@ -253,13 +255,20 @@ func (a applier) hold() string {
 // submit hands a release to the leader. Its services start all at once.
 func (a applier) submit(manifests string) {
 	a.s.T.Helper()
+	if resp, err := a.trySubmit(manifests); err != nil || resp.GetHeldBy() != "" {
+		a.s.T.Fatalf("the submission has the result %v and the error %v", resp, err)
+	}
+}
+
+func (a applier) trySubmit(manifests string) (*skeinv1.SubmitReleaseResponse, error) {
+	a.s.T.Helper()
 	parsed, err := manifest.Parse("compose.yaml", []byte(manifests), "default")
 	if err != nil {
 		a.s.T.Fatal(err)
 	}
 
 	req := &skeinv1.SubmitReleaseRequest{
-		Id: a.id, Commit: a.commit, Unordered: true, AllowNoSnapshot: true, Prune: true,
+		Id: a.id, Commit: a.commit, Unordered: true, AllowNoSnapshot: true, Prune: true, OneOff: a.oneOff,
 		Apply: &skeinv1.ApplyRequest{Namespace: "default", Filename: "compose.yaml", Manifest: []byte(manifests)},
 	}
 	for _, m := range parsed {
@@ -280,10 +289,7 @@ func (a applier) submit(manifests string) {
 		}
 		return &releases.Checked{Manifests: parsed, Results: applied.Results}, nil
 	}
-	resp, err := a.s.Leader().SubmitRelease(a.s.Ctx, releases.SubmitRequest{SubmitReleaseRequest: req, User: a.user, Check: check})
-	if err != nil || resp.GetHeldBy() != "" {
-		a.s.T.Fatalf("the submission has the result %v and the error %v", resp, err)
-	}
+	return a.s.Leader().SubmitRelease(a.s.Ctx, releases.SubmitRequest{SubmitReleaseRequest: req, User: a.user, Restricted: a.restricted, Check: check})
 }
 
 // finish waits for the snapshots and for some more time, ends the reservation, and returns the warnings.
