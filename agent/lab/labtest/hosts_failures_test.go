@@ -79,7 +79,8 @@ func TestHostsRefuseBadInput(t *testing.T) {
 		{name: "wrong checksum", args: from(debs[0], "--sha256", strings.Repeat("0", 64)), code: 1, want: []string{"checksum mismatch"}},
 		{name: "wrong architecture", args: from(home + "/arm64.tar.gz"), code: 1, want: []string{"h1: the host needs a .deb file for the architecture amd64"}},
 		{name: "program that does not run", args: from(home + "/amd64.tar.gz"), code: 1, want: []string{"h1: run skeind from the package"}},
-		{name: "release without these commands", args: from(testPackages("3c9fb031")), code: 1, want: []string{"0.4.0 or newer"}},
+		{name: "release without these commands", args: from(testPackages(release030)), code: 1, want: []string{"from a release before 0.7.0"}},
+		{name: "release before the previous one", args: from(testPackages(release060)), code: 1, want: []string{"the package is from a release before 0.7.0"}},
 		{
 			name: "equal host names and a full disk", setup: "hostname h1; mount -t tmpfs -o size=4k full /var/tmp; head -c 4096 /dev/zero >/var/tmp/full", undo: "hostname h3; umount /var/tmp",
 			args: up("h1", "h3"), code: 1, want: []string{"h3: it has the same name as h1", "h3: not enough disk space: /var/tmp", "2 checks failed"},
@@ -222,7 +223,7 @@ func TestHostsResumeAfterFailures(t *testing.T) {
 	})
 
 	l.step("a downgrade is refused", func() {
-		l.expectOutput(1, []string{"cluster", "up", "--yes", "--package", testPackages("3c9fb031"), "h3"}, "would be a downgrade")
+		l.expectOutput(1, []string{"cluster", "up", "--yes", "--package", testPackages(release070), "h3"}, "would be a downgrade")
 	})
 
 	l.step("another cluster is left alone", func() {

@@ -48,9 +48,6 @@ func TestHostsMirrorByDefault(t *testing.T) {
 		l.expectOutput(0, up("--dry-run"), "Volumes: mirrored by default", "Writes are slower", "--no-mirror")
 		l.expectOutput(0, append(up("--dry-run"), "--no-mirror"), "Volumes: not mirrored by default")
 
-		old := []string{"cluster", "up", "--dry-run", "--package", testPackages(release040), "h1", "h2", "h3"}
-		l.expectOutput(0, old, "needs a release after 0.4.0")
-
 		l.ssh("h3", "mv /dev/fuse /dev/fuse.hidden") // the host has its own /dev
 		l.expectOutput(0, up("--dry-run"), "Volumes: not mirrored by default", "h3: mirrored volumes need the kernel module fuse")
 		l.ssh("h3", "mv /dev/fuse.hidden /dev/fuse")
