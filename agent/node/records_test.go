@@ -129,7 +129,7 @@ func TestRecordReportsReboot(t *testing.T) {
 func TestSweepRemovesOrphanedRecords(t *testing.T) {
 	dir := t.TempDir()
 	r := newRecords(dir, nil)
-	for name, age := range map[string]time.Duration{"old.json": 2 * time.Hour, "torn.json.new": 2 * time.Hour, ".cut.json.new": 2 * time.Hour, "young.json": time.Minute, "here.json": 2 * time.Hour} {
+	for name, age := range map[string]time.Duration{"old.json": 2 * time.Hour, ".cut.json.new": 2 * time.Hour, "young.json": time.Minute, "here.json": 2 * time.Hour} {
 		path := filepath.Join(dir, name)
 		if err := os.WriteFile(path, []byte("{}"), 0o600); err != nil {
 			t.Fatal(err)

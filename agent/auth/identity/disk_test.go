@@ -158,7 +158,7 @@ func TestDamagedFileIsRepaired(t *testing.T) {
 
 // Other processes load the identity while the agent is writing it.
 func TestOnlyRepairRemovesTemporaryFiles(t *testing.T) {
-	for _, name := range []string{atomicfile.TempPath(stateFile), certFile + ".new-123"} {
+	for _, name := range []string{atomicfile.TempPath(stateFile), atomicfile.TempPath(certFile)} {
 		dir := filepath.Join(t.TempDir(), "identity")
 		if _, err := Create(dir, newCluster(t, "c1").material("n1")); err != nil {
 			t.Fatal(err)

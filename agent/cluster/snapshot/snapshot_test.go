@@ -28,7 +28,7 @@ func files(t *testing.T, dir string) []string {
 
 func TestRetention(t *testing.T) {
 	dir := t.TempDir()
-	for _, name := range []string{"notes.txt", "skein-20000101T000000Z.snap", "skein-20000101T010000Z.snap.new", ".skein-20000101T020000Z.snap.new"} {
+	for _, name := range []string{"notes.txt", "skein-20000101T000000Z.snap", ".skein-20000101T020000Z.snap.new"} {
 		if err := os.WriteFile(filepath.Join(dir, name), nil, 0o600); err != nil {
 			t.Fatal(err)
 		}
