@@ -2,6 +2,7 @@ package agenttest
 
 import (
 	"errors"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -32,19 +33,22 @@ func (w *wiki) expectStarts(build string, want int) {
 	}
 }
 
+// wikisWithData has the ways in which a new build of the wiki can reach data.
+var wikisWithData = map[string]func(*wiki){
+	"volume": func(w *wiki) { w.mounts = `"data:/data"` },
+	"global service": func(w *wiki) {
+		w.mounts = `"data:/data"`
+		w.options = "deploy: {mode: global}"
+	},
+	"migration": func(w *wiki) {
+		w.options = "depends_on: {task: {condition: service_completed_successfully}}"
+		w.services = wikiDatabase + "\n  task: {image: registry.test/wiki:1}"
+	},
+}
+
 func TestOlderImageDoesNotStartOnNewerData(t *testing.T) {
 	t.Parallel()
-	for name, prepare := range map[string]func(*wiki){
-		"volume": func(w *wiki) { w.mounts = `"data:/data"` },
-		"global service": func(w *wiki) {
-			w.mounts = `"data:/data"`
-			w.options = "deploy: {mode: global}"
-		},
-		"migration": func(w *wiki) {
-			w.options = "depends_on: {task: {condition: service_completed_successfully}}"
-			w.services = wikiDatabase + "\n  task: {image: registry.test/wiki:1}"
-		},
-	} {
+	for name, prepare := range wikisWithData {
 		t.Run(name, func(t *testing.T) {
 			inWiki(t, func(w *wiki) {
 				w.mode = "off"
@@ -64,6 +68,40 @@ func TestOlderImageDoesNotStartOnNewerData(t *testing.T) {
 
 				w.manage("rollout", "undo", "--data", "--to-revision", "1", "--yes")
 				w.awaitBuild("first")
+			})
+		})
+	}
+}
+
+func TestRunForgetsNoFailedRelease(t *testing.T) {
+	t.Parallel()
+	const failed = "release 2 of project blog failed"
+	const tool = `
+  cache: {image: "registry.test/db:1", restart: always}
+  tool: {image: "registry.test/db:1", depends_on: [cache], profiles: [tools]}`
+
+	for name, prepare := range wikisWithData {
+		t.Run(name, func(t *testing.T) {
+			inWiki(t, func(w *wiki) {
+				w.mode = "off"
+				w.registry.push("db:1", "database")
+				prepare(w)
+				w.expectExit(w.launchWith(), 0)
+				w.push("exits")
+				w.expectExit(w.launchWith("--pull"), exitPending, undoWithData)
+				advice := regexp.MustCompile(failed + ".*").FindString(w.awaitOutput(failed, "status"))
+
+				w.services += tool
+				run := w.launch(w.owner, "run", "--rm", "--stdin=false", "-p", blogName, "-f", w.composeFile(), "tool")
+				w.awaitOutput("tool-run", "get", "pods")
+				run.interrupt()
+				w.expectExit(run, exitCanceled, "deployment/cache created")
+				w.expectText(w.awaitOutput(advice, "status"), undoWithData)
+
+				w.options += "\n    environment: {BROKEN: 1}"
+				w.expectExit(w.launchWith(), exitPending)
+				w.pass(10 * time.Second)
+				w.expectStarts("first", 1)
 			})
 		})
 	}

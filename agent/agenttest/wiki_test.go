@@ -123,8 +123,11 @@ func inWiki(t *testing.T, script func(*wiki)) {
 func (w *wiki) push(build string) { w.registry.push("wiki:1", build) }
 
 func (w *wiki) launchWith(flags ...string) *command {
-	file := w.writeFile("compose.yaml", fmt.Sprintf(wikiFile, w.mode, w.deadline, w.trial, w.mounts, w.options, w.services))
-	return w.launch(w.owner, append([]string{"apply", "--allow", "-p", blogName, "-f", file}, flags...)...)
+	return w.launch(w.owner, append([]string{"apply", "--allow", "-p", blogName, "-f", w.composeFile()}, flags...)...)
+}
+
+func (w *wiki) composeFile() (path string) {
+	return w.writeFile("compose.yaml", fmt.Sprintf(wikiFile, w.mode, w.deadline, w.trial, w.mounts, w.options, w.services))
 }
 
 func (w *wiki) awaitBuild(build string) {

@@ -358,7 +358,7 @@ func revisionWarning(store *state.Store, workload Object, failed *Revision, own 
 	inRelease := head != nil && workload.GetLabels()[release.LabelProject] == namespace && !failed.Applied().Before(head.At) &&
 		(head.Ended.IsZero() || failed.Applied().Before(head.Ended.Add(rolloutDelay)))
 	switch {
-	case inRelease && started && project.RunOf(head) != nil:
+	case inRelease && started && project.LastRunOf(head) != nil:
 		return RunWarning(store, project), nil
 	case inRelease && wrote:
 		return projectWarning(store, project.Label(head.Number), project), nil
@@ -405,7 +405,7 @@ func MigrationWarning(store *state.Store, h *release.History) (*DataWarning, err
 // version has started that may have reached data. Many programs migrate their database when they start,
 // and connect to it without declaring a dependency.
 func RunWarning(store Getter, h *release.History) *DataWarning {
-	run := h.RunOf(h.Head())
+	run := h.LastRunOf(h.Head())
 	if run == nil || run.IsUndo() || run.Previous == 0 {
 		return nil
 	}

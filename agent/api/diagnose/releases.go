@@ -188,7 +188,7 @@ func (dg *Diagnoser) addUnfinished(o *Overview, h *release.History) {
 
 // unfinishedAdvice returns the ways out of a release that has not finished.
 func unfinishedAdvice(h *release.History) string {
-	if h.RunOf(h.Head()).Irreversible() {
+	if h.LastRunOf(h.Head()).Irreversible() {
 		return "its data may no longer suit the earlier images, so apply a version that works"
 	}
 

@@ -151,6 +151,7 @@ func (p *preparation) endOperations(h *release.History) {
 	}
 	h.Undo = nil
 	h.Run = nil
+	h.SetAside = nil
 
 	if pending := h.Pending(); pending != nil {
 		pending.Data = nil // the snapshot would have later data

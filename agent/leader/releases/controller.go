@@ -172,7 +172,7 @@ func (c *Controller) sync(ctx context.Context, key state.Key) (time.Duration, er
 	if changed, err := c.snapshots.UpdateRetention(ctx, h); changed || err != nil {
 		return 0, err
 	}
-	if h.IsProject() && h.RunOf(h.Head()) == nil {
+	if h.IsProject() && h.LastRunOf(h.Head()) == nil {
 		return c.histories.FollowHead(ctx, h)
 	}
 	return 0, nil

@@ -27,9 +27,9 @@ func (c *Controller) submitOneOff(ctx context.Context, h *history.Copy, req chec
 		return nil, err
 	}
 
-	plan.AddLiveServices(d.run, h.Run, d.Input)
+	plan.AddLiveServices(d.run, d.Input)
 	d.run.Steps[0].Writes = append(d.recordWrites, d.run.Steps[0].Writes...)
-	c.histories.ReplaceRun(h)
+	c.histories.SetRunAside(h)
 	return &skeinv1.SubmitReleaseResponse{Id: req.GetId()}, c.storeRun(ctx, h, req, d.run)
 }
 

@@ -271,7 +271,7 @@ func (c *Controller) storeRelease(ctx context.Context, h *history.Copy, req chec
 	}
 
 	if d.trial == nil && !d.Held {
-		plan.Inherit(d.run, h.RunOf(h.Head()), d.Seen)
+		plan.Inherit(d.run, h.LastRunOf(h.Head()), d.Seen)
 	}
 	if err := c.histories.Supersede(h, d.Live); err != nil {
 		return err

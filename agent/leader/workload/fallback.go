@@ -67,21 +67,34 @@ func (r Rollback) Hazard(store *state.Store) (string, error) {
 // releaseStep returns the step of the release that has written the workload's template, or nil.
 func (r Rollback) releaseStep(store *state.Store) (*release.Run, *release.Step, error) {
 	h, err := object.ReadHistory(store, object.ProjectHistoryKey(r.Workload.GetNamespace()))
-	if err != nil || h.Run == nil {
+	if err != nil {
 		return nil, nil, err
 	}
 
-	step := h.Run.Step(r.Workload.GetLabels()[release.LabelService])
+	for _, run := range []*release.Run{h.SetAside, h.Run} {
+		if step := r.stepIn(run); step != nil {
+			return run, step, nil
+		}
+	}
+	return nil, nil, nil
+}
+
+// stepIn returns the step of a run that has written the workload's template, or nil. run may be nil.
+func (r Rollback) stepIn(run *release.Run) *release.Step {
+	if run == nil {
+		return nil
+	}
+	step := run.Step(r.Workload.GetLabels()[release.LabelService])
 	if step == nil || step.Workload.Name != r.Workload.GetName() {
-		return nil, nil, nil
+		return nil
 	}
 
 	template, _ := object.PodTemplateOf(r.Workload)
-	beingWritten := h.Run.Active() && step.In(release.StepPreparing)
+	beingWritten := run.Active() && step.In(release.StepPreparing)
 	if !beingWritten && step.Program != object.ProgramHash(template) {
-		return nil, nil, nil // a user has changed it since
+		return nil // a user has changed it since
 	}
-	return h.Run, step, nil
+	return step
 }
 
 // hasRun reports whether one of the containers of a revision has ever started its program.

@@ -82,6 +82,8 @@ type History struct {
 	LastUndo      *Undo     `json:"lastUndo,omitempty"` // the most recent one that has ended
 	Trial         *Trial    `json:"trial,omitempty"`    // stays until the next trial
 	Hold          *Hold     `json:"hold,omitempty"`
+	// SetAside is the ended run of the newest release, while Run only prepares the project for a one-off Pod.
+	SetAside *Run `json:"setAside,omitempty"`
 	// Reverted is the hash of the revision that an undo has restored together with its data. That
 	// revision starts without a snapshot, because the data does not belong to its predecessor.
 	Reverted string `json:"reverted,omitempty"`

@@ -197,6 +197,15 @@ func (h *History) RunOf(r *Release) *Run {
 	return h.Run
 }
 
+// LastRunOf is like RunOf, but also returns a run that has been set aside. It tells what a release has
+// done to the data.
+func (h *History) LastRunOf(r *Release) *Run {
+	if r != nil && h.SetAside != nil && h.SetAside.Number == r.Number {
+		return h.SetAside
+	}
+	return h.RunOf(r)
+}
+
 // Activity is like Run.Activity, but includes the wait for the snapshot.
 func (h *History) Activity() string {
 	pending := h.Pending()

@@ -91,7 +91,7 @@ var bugs = []bug{
 	{"a rewritten block stays in the report", "integrity.go", "	if len(affected) == 0 {", "	if BUG || len(affected) == 0 {"},
 	{"the report is not stored", "verify.go", "	body, err := report.Encode()\n	if err != nil {", "	body, err := report.Encode()\n	if BUG || err != nil {"},
 	{"a scrub reads the cache", "checksum.go", "	if fromDisk {", "	if !BUG && fromDisk {"},
-	{"a primary is not repaired", "repair.go", "if peer.inSync && peer.stream != nil &&", "if !BUG && peer.inSync && peer.stream != nil &&"},
+	{"a primary is not repaired", "repair.go", "if peer.inSync && peer.stream != nil {", "if !BUG && peer.inSync && peer.stream != nil {"},
 	{"a mirror is not repaired", "repair.go", "		if len(f.data) == 0 {", "		if BUG || len(f.data) == 0 {"},
 }
 

@@ -6,7 +6,7 @@ import "github.com/skein-dev/skein/agent/object/release"
 // The result points into h.
 func Serving(h *release.History) *release.Release {
 	r := h.Head()
-	switch run := h.RunOf(r); {
+	switch run := h.LastRunOf(r); {
 	case h.Trial.Active():
 		r = h.Numbered(h.Trial.Previous)
 	case run != nil && run.Review != nil && run.Review.Baseline == nil: // it has changed nothing
@@ -31,7 +31,7 @@ func Updated(h *release.History) *release.Release {
 		return nil
 	}
 
-	run := h.RunOf(r)
+	run := h.LastRunOf(r)
 	reviewed := run != nil && run.Review != nil && run.Review.Verdict == release.VerdictPassed
 	automatic := r.Origin == release.ByUpdate && r.Outcome == release.Succeeded
 	if reviewed || automatic || r.Verdict == release.VerdictPassed {

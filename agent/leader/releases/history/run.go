@@ -66,4 +66,12 @@ func (c *Catalog) ReplaceRun(h *Copy) {
 		plan.RecordRun(h.History)
 	}
 	h.Run = nil
+	h.SetAside = nil
+}
+
+// SetRunAside is like ReplaceRun, but keeps the run of the newest release, which must have ended.
+func (c *Catalog) SetRunAside(h *Copy) {
+	last := h.LastRunOf(h.Head())
+	c.ReplaceRun(h)
+	h.SetAside = last
 }

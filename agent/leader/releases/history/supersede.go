@@ -43,7 +43,7 @@ func printable(text string) string {
 func (c *Catalog) Supersede(h *Copy, live plan.Objects) error {
 	undo.EndStuck(h.History, c.live.Now())
 	head := h.Head()
-	judged := h.RunOf(head) != nil
+	judged := h.LastRunOf(head) != nil
 	c.ReplaceRun(h)
 
 	running := len(live.Workloads()) > 0

@@ -7,9 +7,8 @@ import (
 )
 
 // AddLiveServices completes a run that was compiled from only a part of the project. It adds steps without
-// work for two kinds of live services: those that its own services wait for, and those that must not be
-// rolled back because the run that it replaces has migrated their data. earlier may be nil.
-func AddLiveServices(run, earlier *release.Run, in Input) {
+// work for the live services that its own services wait for.
+func AddLiveServices(run *release.Run, in Input) {
 	var added []release.Step
 	for _, workload := range in.Live.Workloads() {
 		name := ServiceOf(workload)
@@ -18,10 +17,8 @@ func AddLiveServices(run, earlier *release.Run, in Input) {
 			continue
 		}
 
-		step := release.Step{Service: name, Workload: RefOf(workload), Program: ProgramOf(workload), State: release.StepUpdated}
-		step.Migrated = hasMigrated(earlier, &step)
-		if addNeedsOf(run, in, name) || step.Migrated {
-			added = append(added, step)
+		if addNeedsOf(run, in, name) {
+			added = append(added, release.Step{Service: name, Workload: RefOf(workload), Program: ProgramOf(workload), State: release.StepUpdated})
 		}
 	}
 	run.Steps = slices.Insert(run.Steps, 1, added...)
@@ -43,12 +40,4 @@ func addNeedsOf(run *release.Run, in Input, service string) (needed bool) {
 		}
 	}
 	return needed
-}
-
-func hasMigrated(run *release.Run, live *release.Step) bool {
-	if run == nil {
-		return false
-	}
-	step := run.Step(live.Service)
-	return step != nil && step.Migrated && step.Program == live.Program
 }

@@ -18,28 +18,23 @@ func TestAddLiveServices(t *testing.T) {
 	}
 	needsDB := depgraph.Edge{On: "db", Condition: depgraph.Healthy}
 	in := Input{
-		Live:         Objects{named("db"), named("web"), named("edited"), named("unrelated")},
+		Live:         Objects{named("db"), named("unrelated")},
 		Desired:      Objects{named("cache")},
 		Dependencies: depgraph.Graph{"cache": {needsDB}},
 	}
-	earlier := &release.Run{Steps: []release.Step{
-		{Service: "web", Migrated: true, Program: ProgramOf(named("web"))},
-		{Service: "edited", Migrated: true, Program: "replaced by hand"},
-		{Service: "unrelated", Program: ProgramOf(named("unrelated"))},
-	}}
 
 	run := Compile(in)
-	AddLiveServices(run, earlier, in)
+	AddLiveServices(run, in)
 
-	migrated := map[string]bool{}
+	var live []string
 	for _, s := range run.In(release.StepUpdated) {
-		migrated[s.Service] = s.Migrated
+		live = append(live, s.Service)
 		if s.HasWork() {
 			t.Errorf("the live service %s has work", s.Service)
 		}
 	}
-	if diff := cmp.Diff(map[string]bool{"db": false, "web": true}, migrated); diff != "" {
-		t.Errorf("live services, and whether they are migrated (-want +got):\n%s", diff)
+	if diff := cmp.Diff([]string{"db"}, live); diff != "" {
+		t.Errorf("live services (-want +got):\n%s", diff)
 	}
 	if diff := cmp.Diff([]depgraph.Edge{needsDB}, run.Step("cache").Needs); diff != "" {
 		t.Errorf("dependencies of the new service (-want +got):\n%s", diff)
