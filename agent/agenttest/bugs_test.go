@@ -54,7 +54,7 @@ func plantedIf[T any](enabled bool, planted, original T) T {
 `
 
 // keepFirstDigests makes an apply keep the digests from before its wait.
-var keepFirstDigests = edit{"cli/internal/project/convert/convert.go", "inspected.images = nil\n", "if !BUG {\ninspected.images = nil\n}\n"}
+var keepFirstDigests = edit{"cli/internal/project/convert/convert.go", "in.images = nil\n", "if !BUG {\nin.images = nil\n}\n"}
 
 var bugs = []bug{
 	{name: "the log is acknowledged before it is synced", edits: []edit{{
@@ -148,7 +148,7 @@ var bugs = []bug{
 		"	if !BUG {\n		j.copier.reporter.addUrgent(j.finalReports)\n	}\n",
 	}}},
 	{name: "Pods with automatic failover get no lease", test: "TestVolumesFailOverAutomatically", edits: []edit{{
-		"agent/leader/volume/binding/binding.go", "bound.Leased = automatic && ", "bound.Leased = !BUG && automatic && ",
+		"agent/leader/volume/binding/binding.go", "bound.Leased = automatic\n", "bound.Leased = !BUG && automatic\n",
 	}, {
 		"agent/leader/volume/replica/failover/leases.go", "	if core.HasLeasedVolume(", "	if BUG || core.HasLeasedVolume(",
 	}}},

@@ -18,17 +18,17 @@ var confinedKinds = []string{KindJob, KindCronJob, KindDaemonSet, KindReplicaSet
 // mayNameKinds lists the packages and files under agent that may reference a confined kind, with
 // the reason for each.
 var mayNameKinds = map[string]string{
-	"object/apps":                "descriptors",
-	"object/batch":               "descriptors",
-	"object/kind/owner.go":       "lists the API groups of the built-in controllers",
-	"object/owners.go":           "lists which controller generates which kind",
-	"store/propagation.go":       "Kubernetes orphans the Pods of two kinds by default",
-	"object/kinds.go":            "the registry",
-	"leader/cronjob":             "planner",
-	"leader/workload/daemonset":  "planner",
-	"leader/workload/job":        "planner",
-	"leader/workload/replicaset": "planner",
-	"leader/leader.go":           "wires planners to kinds",
+	"object/apps":                           "descriptors",
+	"object/batch":                          "descriptors",
+	"object/kind/owner.go":                  "lists the API groups of the built-in controllers",
+	"object/owners.go":                      "lists which controller generates which kind",
+	"store/internal/removal/propagation.go": "Kubernetes orphans the Pods of two kinds by default",
+	"object/kinds.go":                       "the registry",
+	"leader/cronjob":                        "planner",
+	"leader/workload/daemonset":             "planner",
+	"leader/workload/job":                   "planner",
+	"leader/workload/replicaset":            "planner",
+	"leader/leader.go":                      "wires planners to kinds",
 
 	"object/printer":                     "describe has a layout for each kind",
 	"observe/metrics":                    "kube-state-metrics has names for each kind",
