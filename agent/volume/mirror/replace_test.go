@@ -74,8 +74,8 @@ func TestVersionOfProcessIsReported(t *testing.T) {
 // Supervisor would keep that copy running.
 func startReplacing(t *testing.T) (s *Supervisor, result <-chan error, runsCopy func() bool) {
 	s = newIdleSupervisor(t)
-	s.cfg.Version = "v0.5.0"
-	s.setProcessVersion("")
+	s.cfg.Version = "v0.8.0"
+	s.setProcessVersion("v0.7.0")
 	s.setCopies(map[string]mirrorstate.Status{"v1": {}})
 
 	done := make(chan error, 1)

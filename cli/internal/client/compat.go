@@ -46,7 +46,7 @@ func (g *formatGuard) check(ctx context.Context) error {
 	defer cancel()
 	defer context.AfterFunc(ctx, cancel)()
 
-	version, err := g.version(own, &skeinv1.VersionRequest{}) //nolint:contextcheck // see above
+	version, err := g.version(own, &skeinv1.VersionRequest{})
 	switch {
 	case ctx.Err() != nil:
 		return ctx.Err()
