@@ -92,6 +92,9 @@ func New(ctx context.Context, cfg Config) (*Agent, error) {
 	if err := cfg.check(); err != nil {
 		return nil, err
 	}
+	if err := checkMirrorProcess(cfg); err != nil {
+		return nil, err
+	}
 	cfg.Host.setDefaults(cfg.Logger)
 
 	a := &Agent{cfg: &cfg}

@@ -200,5 +200,13 @@ func Check(cfg Config) error {
 	if err := cfg.enrollment().Check(); err != nil {
 		return err
 	}
-	return bootstrap.CheckProcesses(cfg.ShimDir, mirrorprocess.Find(mirrorConfig(cfg).RunDir))
+	if err := bootstrap.CheckRunningAgent(cfg.ShimDir); err != nil {
+		return err
+	}
+	return checkMirrorProcess(cfg)
+}
+
+// checkMirrorProcess refuses a mirror process that is too old for this build.
+func checkMirrorProcess(cfg Config) error {
+	return bootstrap.CheckMirrorProcess(mirrorprocess.Find(mirrorConfig(cfg).RunDir))
 }

@@ -156,9 +156,13 @@ func (s *sources) loadProject(ctx context.Context, env *projectEnv) (*types.Proj
 	return loaded, nil
 }
 
-// checkEnvironment refuses values from the shell that are not valid UTF-8.
+// checkEnvironment refuses names with a non-breaking space, and values from the shell that are not valid
+// UTF-8.
 func (p *pod) checkEnvironment(s types.ServiceConfig) {
 	for name, value := range s.Environment {
+		if strings.ContainsFunc(name, isOddSpace) {
+			p.c.refuse(p.at(s, "environment", name), "delete that character", "the name %+q has a non-breaking space or a similar character", name)
+		}
 		if value != nil && !utf8.ValidString(*value) {
 			p.c.refuse(p.at(s, "environment", name), "", "the value of %s is not valid UTF-8", name)
 		}

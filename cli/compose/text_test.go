@@ -46,6 +46,7 @@ func TestFileEncodingsAndSyntaxErrors(t *testing.T) {
 		"non-breaking after a key":   {"services:\n  web:\n    image:\u00a0web\n", nil, "refused: compose.yaml:3: " + oddSpaceText},
 		"non-breaking after a dash":  {web + "    ports:\n      -\u00a080:80\n", nil, "refused: compose.yaml:5: " + oddSpaceText},
 		"non-breaking in a value":    {web + "    ports:\n      - 80:80\u00a0\n", nil, "; " + oddSpaceText},
+		"non-breaking in a name":     {web + "    environment:\n      A: a\n      \u00a0B: b\n", nil, `refused: compose.yaml:6: the name "\u00a0B" has`},
 		"non-breaking after a mount": {web + "    volumes:\n      - /db\u00a0\n", nil, `refused: compose.yaml:5: the mount's target "/db\u00a0" ends with`},
 		"indentation":                {plain + "    ports:\n      - 80:80\n   user: a\n    tty: true\n", nil, "refused: compose.yaml:7: invalid YAML: did not find expected key"},
 		"open quote":                 {web + "    user: \"a\n    tty: true\n", nil, "refused: compose.yaml:4: invalid YAML"},

@@ -22,7 +22,7 @@ func (p *pod) warnOddSpaces(s types.ServiceConfig) {
 		text := strings.Join(words, " ")
 		if i := strings.IndexFunc(text, isOddSpace); i >= 0 {
 			r, _ := utf8.DecodeRuneInString(text[i:])
-			p.c.warn(p.at(s, path...), "%s contains a no-break space or a similar character (%U), which does not separate words; replace it with an ordinary space", path[0], r)
+			p.c.warn(p.at(s, path...), "%s contains a non-breaking space or a similar character (%U), which does not separate words; replace it with an ordinary space", path[0], r)
 		}
 	}
 	check(s.Command, "command")
@@ -36,7 +36,6 @@ func (p *pod) warnOddSpaces(s types.ServiceConfig) {
 	for _, hook := range s.PreStop {
 		check(hook.Command, "pre_stop")
 	}
-	check(sortedKeys(s.Environment), "environment")
 
 	// The program would write beside its volume, and lose the data at the next restart.
 	for i, v := range s.Volumes {

@@ -10,8 +10,8 @@ import (
 func TestLikelyTypos(t *testing.T) {
 	const envFile, raw = "env_file: app.env", "env_file: [{path: app.env, format: raw}]"
 	for name, tt := range map[string]struct{ keys, file, text, want string }{
-		"command":             {keys: "command: serve\u00a0--port 80", want: "compose.yaml:4: command contains a no-break space or a similar character (U+00A0)"},
-		"health check":        {keys: "healthcheck: {test: \"curl\u202f-f localhost\"}", want: "compose.yaml:4: healthcheck contains a no-break space"},
+		"command":             {keys: "command: serve\u00a0--port 80", want: "compose.yaml:4: command contains a non-breaking space or a similar character (U+00A0)"},
+		"health check":        {keys: "healthcheck: {test: \"curl\u202f-f localhost\"}", want: "compose.yaml:4: healthcheck contains a non-breaking space"},
 		"other text":          {keys: "command: echo grüße"},
 		"list":                {keys: "environment:\n    - A=1\n    - B=2\n    - A=3", want: "compose.yaml:7: the variable A is listed twice"},
 		"same value":          {keys: "environment: [A=1, B=2, A=1, C=3]"},

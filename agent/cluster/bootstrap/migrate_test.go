@@ -191,7 +191,7 @@ func TestRunningProcessIsChecked(t *testing.T) {
 		if err := os.WriteFile("version", []byte(script), 0o600); err != nil {
 			t.Fatal(err)
 		}
-		err := CheckProcesses(t.TempDir(), process.Process.Pid)
+		err := CheckMirrorProcess(process.Process.Pid)
 		if _, refused := errors.AsType[*UsageError](err); refused != want {
 			t.Errorf("%s: got %v, want a refusal: %t", script, err, want)
 		}

@@ -32,18 +32,22 @@ func refuseOld(program compat.Program, name string, format uint32) error {
 	return nil
 }
 
-// CheckProcesses returns a UsageError if this host runs an agent or a mirror process that this build
-// cannot take over from. mirrorPID is 0 if there is no mirror process.
-func CheckProcesses(shimDir string, mirrorPID int) error {
-	if pid, running := runningAgent(shim.Dir(shimDir)); running {
-		if err := checkProcess(compat.Node, "the running agent", pid); err != nil {
-			return err
-		}
-	}
-	if mirrorPID == 0 {
+// CheckRunningAgent returns a UsageError if this host runs an agent that this build cannot take over from.
+func CheckRunningAgent(shimDir string) error {
+	pid, running := runningAgent(shim.Dir(shimDir))
+	if !running {
 		return nil
 	}
-	return checkProcess(compat.Helper, "the running mirror process", mirrorPID)
+	return checkProcess(compat.Node, "the running agent", pid)
+}
+
+// CheckMirrorProcess returns a UsageError if this build cannot work with a mirror process. pid is 0 if
+// there is none.
+func CheckMirrorProcess(pid int) error {
+	if pid == 0 {
+		return nil
+	}
+	return checkProcess(compat.Helper, "the running mirror process", pid)
 }
 
 var formatInVersion = regexp.MustCompile(`, format (\d+)\)`)

@@ -21,10 +21,6 @@ func TestSlowdown(t *testing.T) {
 	}
 	slow := flushes(40, 800*time.Millisecond)
 	fast := flushes(400, 100*time.Millisecond)
-	released := func(s *mirrorstate.Status) {
-		s.Flushes += 30
-		s.FlushTime += 900 * time.Millisecond
-	}
 
 	type period struct {
 		seconds int
@@ -34,14 +30,13 @@ func TestSlowdown(t *testing.T) {
 		periods []period
 		want    storage.MirrorSlowdown
 	}{
-		"slow mirror":       {[]period{{200, slow}}, storage.MirrorSlowdown{Node: "n3", Percent: 80, PerFlush: 20 * time.Millisecond, BytesPerSecond: 40 * 8192}},
-		"slow primary":      {periods: []period{{200, flushes(40, 0)}}},
-		"fast mirror":       {periods: []period{{200, fast}}},
-		"slow for 20 s":     {periods: []period{{101, fast}, {20, slow}}},
-		"one long wait":     {periods: []period{{100, fast}, {1, flushes(1, time.Minute)}, {10, fast}}},
-		"recovered":         {periods: []period{{100, slow}, {41, fast}}},
-		"new epoch":         {periods: []period{{100, slow}, {1, func(s *mirrorstate.Status) { *s = mirrorstate.Status{Epoch: 2} }}}},
-		"process of v0.4.0": {[]period{{200, released}}, storage.MirrorSlowdown{Percent: 90, PerFlush: 30 * time.Millisecond}},
+		"slow mirror":   {[]period{{200, slow}}, storage.MirrorSlowdown{Node: "n3", Percent: 80, PerFlush: 20 * time.Millisecond, BytesPerSecond: 40 * 8192}},
+		"slow primary":  {periods: []period{{200, flushes(40, 0)}}},
+		"fast mirror":   {periods: []period{{200, fast}}},
+		"slow for 20 s": {periods: []period{{101, fast}, {20, slow}}},
+		"one long wait": {periods: []period{{100, fast}, {1, flushes(1, time.Minute)}, {10, fast}}},
+		"recovered":     {periods: []period{{100, slow}, {41, fast}}},
+		"new epoch":     {periods: []period{{100, slow}, {1, func(s *mirrorstate.Status) { *s = mirrorstate.Status{Epoch: 2} }}}},
 	} {
 		now := time.Now()
 		status := mirrorstate.Status{Epoch: 1}

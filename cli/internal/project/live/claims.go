@@ -47,6 +47,9 @@ func StoredFunc(opt *options.Options) compose.StoredFunc {
 		if err != nil {
 			return nil, err
 		}
+		if err := cluster.CheckRelease(ctx); err != nil { // an older cluster lacks kinds that are read below
+			return nil, err
+		}
 		version, err := cluster.Version(ctx, &skeinv1.VersionRequest{})
 		if err != nil {
 			return nil, err
