@@ -231,7 +231,8 @@ func (g *nodeGroup) provideDemoImages(ctx context.Context) error {
 	return nil
 }
 
-// importDemoImages imports the embedded images. On the leader, it also registers their names.
+// importDemoImages imports the embedded images. On the leader, it also registers their names. A name
+// keeps the image of an earlier build, so that an upgrade replaces no Pod.
 func (g *nodeGroup) importDemoImages(ctx context.Context) error {
 	archive, err := g.cfg.Demo()
 	if err != nil {
@@ -245,7 +246,7 @@ func (g *nodeGroup) importDemoImages(ctx context.Context) error {
 		changed := g.cluster.raft.LeaderChanged()
 		if g.cluster.raft.IsLeader() {
 			for _, img := range list {
-				if err := g.api().Name(ctx, img); err != nil {
+				if err := g.api().NameUnlessTaken(ctx, img); err != nil {
 					return err
 				}
 			}

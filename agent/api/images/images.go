@@ -166,6 +166,12 @@ func (s *Server) Name(ctx context.Context, img object.ImageSpec) error {
 	return err
 }
 
+// NameUnlessTaken is like Name, but does not move a tag that exists.
+func (s *Server) NameUnlessTaken(ctx context.Context, img object.ImageSpec) error {
+	_, err := s.putImage(ctx, img, func(object.ImageSpec) bool { return false })
+	return err
+}
+
 // putImage stores img under its reference. If an Image already exists, it is overwritten only if
 // replace returns true. putImage returns the image that is stored afterwards.
 func (s *Server) putImage(ctx context.Context, img object.ImageSpec, replace func(existing object.ImageSpec) bool) (object.ImageSpec, error) {

@@ -3,12 +3,15 @@
 package labtest
 
 import (
+	"fmt"
 	"os"
 	"path/filepath"
 	"strings"
 	"testing"
 
 	"github.com/google/go-cmp/cmp"
+
+	"github.com/skein-dev/skein/internal/protocol/compat"
 )
 
 // releasedEnvProject takes values from .env and from an env_file. Its migration counts its runs.
@@ -53,10 +56,15 @@ func TestUpgradeFromReleaseKeepsProjectWithVariables(t *testing.T) {
 
 	bin = current
 	l.upgrade(release040, threeNodes...)
+	l.await(recoveryTimeout, "the upgrade to be final", func() string {
+		return cmp.Diff(fmt.Sprintf("n1 %d,n2 %[1]d,n3 %[1]d", compat.Format), l.raisedFormats())
+	})
 
 	applyUnchanged := func(want []string, flags ...string) {
 		t.Helper()
-		l.show(append([]string{"diff", "-f", dir}, flags...)...) // exits with code 0
+		if diff := l.try(append([]string{"diff", "-f", dir}, flags...)...); diff.code > 1 || strings.Contains(diff.out, "--- deployment/") {
+			t.Errorf("diff exits with %d, and must show no change to a service:\n%s%s", diff.code, diff.out, diff.err)
+		}
 
 		out := l.show(append([]string{"apply", "-f", dir}, flags...)...)
 		contains(l, "apply", out, want...)

@@ -46,6 +46,9 @@ func restoreChainOf(t *testing.T, release string, mirrored bool) {
 		bin = current
 		b.upgrade(release, threeNodes...)
 		b.awaitCluster()
+		b.await(mirrorTimeout, "the container to run after a reboot", func() string {
+			return b.try("exec", "deploy/files", "--", "busybox", "true").err
+		})
 		b.change()
 		last = b.backUp()
 		if added := b.backups(destination)[0].Added; added > 512<<10 {
