@@ -45,7 +45,7 @@ func (n *Node) prepareTerm(ctx context.Context, r *raft.Raft, lead *leadership) 
 		return nil
 	})
 	if !leading || ctx.Err() != nil {
-		return false, nil
+		return false, nil //nolint:nilerr // the end of a term is not a failure
 	}
 	return failure == nil, failure
 }

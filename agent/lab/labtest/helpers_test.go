@@ -67,7 +67,8 @@ type lab struct {
 	port   int
 	config string // path of the CLI's configuration file
 	dir    string
-	hosts  bool // the lab has hosts, and skein runs on its workstation
+	hosts  bool   // the lab has hosts, and skein runs on its workstation
+	cli    string // the path of another skein for that workstation, or ""
 
 	mu      sync.Mutex
 	changed chan struct{} // closed and replaced on each watch event
@@ -141,6 +142,9 @@ type result struct {
 
 func (l *lab) command(program string, args ...string) *exec.Cmd {
 	l.beforeCommand(program, args)
+	if program == "skein" && l.cli != "" {
+		program = l.cli
+	}
 	if l.hosts && program != "skeind" {
 		program, args = "skeind", append([]string{"lab", "hosts", "exec", "--name", name, "--", program}, args...)
 	}

@@ -71,6 +71,15 @@ func (l *hostLab) installByHand(kind string, formats map[string]string) {
 	l.skein("ctx", "add", "shop", "--server", "https://"+publicAddress("h1")+":7373", "--token", l.ssh("h1", "skein token create --quiet --role admin"))
 }
 
+// useCLIOf selects the workstation's CLI for a cluster that has a kind of test packages. The CLI of this
+// build refuses the releases before the previous one.
+func (l *hostLab) useCLIOf(kind string) {
+	l.cli = ""
+	if kind != previousRelease && slices.Contains(releases, kind) {
+		l.cli = filepath.Join(releasedBin(l.T, kind), "skein")
+	}
+}
+
 // runRelease installs a release on three hosts and starts a site. The returned function runs a step
 // after which the nodes must have the test packages of a kind. No request may fail during the step,
 // and no container may restart.
@@ -80,6 +89,7 @@ func (l *hostLab) runRelease(release string) (upgrade func(title, kind string, r
 	formats := map[string]string{"h1": ".deb", "h2": ".deb", "h3": ".tar.gz"}
 	l.installByHand(release, formats)
 	l.awaitVoters(3)
+	l.useCLIOf(release)
 	l.applyWeb(3)
 	l.awaitWeb(hosts...)
 	requests := append(webRequestsFromOwnPorts(hosts...), siteRequests(l.startSite(), hosts...)...)
@@ -93,7 +103,9 @@ func (l *hostLab) runRelease(release string) (upgrade func(title, kind string, r
 	before := containers()
 	return func(title, kind string, run func()) {
 		l.step(title, func() {
+			l.useCLIOf("current")
 			l.withoutFailedRequests(requests, run)
+			l.useCLIOf(kind)
 			l.expectNodes(hosts...)
 			l.expectVersion(kind, formats)
 			l.applyWeb(3)
@@ -110,14 +122,13 @@ func TestHostsUpgradeFromReleaseThroughAPI(t *testing.T) {
 	upgrade := l.runRelease(previousRelease)
 	upgrade("to this build, and back", previousRelease, func() {
 		l.cluster("upgrade", "--package", testPackages("current"), "--settle", "1h", "--no-wait")
-		for _, host := range []string{"h1", "h2", "h3"} {
-			l.await(5*time.Minute, "the upgrade of "+host, func() string {
-				if version := l.trySSH(host, "skeind version").out; strings.Contains(version, previousRelease) {
-					return version
-				}
-				return ""
-			})
-		}
+		version, _ := l.testVersion("current")
+		l.await(5*time.Minute, "all agents to run this build", func() string {
+			if got := l.try("get", "nodes"); strings.Count(got.out, version) != 3 {
+				return got.out + got.err
+			}
+			return ""
+		})
 		l.cluster("upgrade", "--abort")
 	})
 	upgrade("to this build", "current", func() {
@@ -140,8 +151,9 @@ func TestHostsUpgrade(t *testing.T) {
 		for _, host := range hosts {
 			l.ssh(host, "systemctl stop skein")
 		}
-		printed := l.cluster("up", "--package", testPackages("current"), "h1", "admin@h2", "h3")
-		contains(l.lab, "the output", printed, mirrorAdvice)
+		up := []string{"up", "--package", testPackages("current"), "h1", "admin@h2", "h3"}
+		l.cluster(up...)
+		contains(l.lab, "the output for the running cluster", l.cluster(up...), mirrorAdvice)
 		l.expectMirroredByDefault(false)
 		for _, host := range hosts {
 			took := l.await(2*time.Minute, "the stored format to be raised", func() string {

@@ -13,6 +13,8 @@ import (
 	"testing"
 
 	"github.com/google/go-cmp/cmp"
+	"github.com/google/go-cmp/cmp/cmpopts"
+	corev1 "k8s.io/api/core/v1"
 
 	"github.com/skein-dev/skein/agent/lab/place"
 )
@@ -152,6 +154,7 @@ func runApplications(l *lab) (check func()) {
 	return func() {
 		l.Helper()
 		for _, got := range []result{l.tryApply(routedWorkload), l.try("apply", "-f", project)} {
+			got.out = strings.TrimPrefix(got.out, "projectnetwork/project configured\n") // once the upgrade is final
 			if got.code != 0 || got.out == "" || strings.Count(got.out, " unchanged\n") != strings.Count(got.out, "\n") {
 				l.Errorf("apply again: got exit code %d, want 0 and no change\n%s%s", got.code, got.out, got.err)
 			}
@@ -179,6 +182,14 @@ func TestUpgradeFromReleaseKeepsContainers(t *testing.T) {
 	}
 }
 
+// ignorePod leaves a Pod out of a comparison of the results of pids or restarts.
+func ignorePod(pod corev1.Pod) cmp.Options {
+	return cmp.Options{
+		cmpopts.IgnoreMapEntries(func(container string, _ []int) bool { return strings.HasPrefix(container, string(pod.UID)) }),
+		cmpopts.IgnoreMapEntries(func(name string, _ int32) bool { return strings.HasPrefix(name, pod.Name) }),
+	}
+}
+
 func upgradeFrom(t *testing.T, release string) {
 	old := releasedBin(t, release)
 	current := bin
@@ -198,12 +209,15 @@ func upgradeFrom(t *testing.T, release string) {
 	}
 	containers := pids(t, "n1", "n2", "n3")
 	restarts := l.restarts()
+	exclusive := l.pods("app=alone")[0]
 	bin = current
+	var mayRestart cmp.Options
 	if release == previousRelease {
 		stop := l.keepWriting()
 		l.upgrade(release, "n3", "n1", "n2")
 		l.checkWrites(stop())
 	} else {
+		mayRestart = ignorePod(exclusive) // its lease can expire while all agents are stopped
 		l.upgrade(release, threeNodes...)
 	}
 	got := l.tryApply(typicalWorkload)
@@ -225,10 +239,10 @@ func upgradeFrom(t *testing.T, release string) {
 			t.Errorf("the release's token: got status %d, want 200", got)
 		}
 	}
-	if diff := cmp.Diff(containers, pids(t, "n1", "n2", "n3")); diff != "" {
+	if diff := cmp.Diff(containers, pids(t, "n1", "n2", "n3"), mayRestart); diff != "" {
 		t.Errorf("processes in containers (-before +after):\n%s", diff)
 	}
-	if diff := cmp.Diff(restarts, l.restarts()); diff != "" {
+	if diff := cmp.Diff(restarts, l.restarts(), mayRestart); diff != "" {
 		t.Errorf("restarts (-before +after):\n%s", diff)
 	}
 

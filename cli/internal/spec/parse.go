@@ -44,7 +44,7 @@ func ParsePorts(texts []string) ([]corev1.ContainerPort, error) {
 	var ports []corev1.ContainerPort
 	for _, text := range texts {
 		number, protocol, _ := strings.Cut(text, "/")
-		n, err := strconv.Atoi(number)
+		n, err := strconv.ParseInt(number, 10, 32)
 		protocol = strings.ToUpper(protocol)
 		if err != nil || n < 1 || n > 65535 || protocol != "" && protocol != "TCP" && protocol != "UDP" {
 			hint := ""
