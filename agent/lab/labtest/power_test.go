@@ -183,7 +183,7 @@ func TestTwoNodeClusterFailures(t *testing.T) {
 	before := processes(t, other)
 
 	l.lab("kill", voter)
-	l.expectError(7, "the leader, node "+voter+", is not responding", "scale", "deploy/web", "--replicas", "1", "--timeout", "3s")
+	l.expectError(7, "no voter is reachable", "scale", "deploy/web", "--replicas", "1", "--timeout", "3s")
 	l.expectError(7, "cannot verify your token", "get", "pods") // root on the local socket, below, needs no token
 	contains(l, "get pods through the local socket", l.tryOn(other, "get", "pods").out, "web-")
 	if diff := cmp.Diff(before, processes(t, other)); diff != "" || len(before) != 2 {
