@@ -34,10 +34,10 @@ func (l *lab) upgrade(release string, nodes ...string) (rebooted bool) {
 	for _, node := range nodes {
 		l.stopService(node)
 	}
+	syscall.Sync() // before any reboot, because a primary cannot flush without its mirror and a leader
 	for _, node := range nodes {
 		if l.mirrorPID(node) != 0 {
 			l.expectTooOld(l.tryLabStart(node), "the running mirror process", "reboot the node")
-			syscall.Sync()
 			l.skeind("lab", "kill", "--name", name, node)
 			rebooted = true
 		}
