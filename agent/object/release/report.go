@@ -197,8 +197,8 @@ func (h *History) RunOf(r *Release) *Run {
 	return h.Run
 }
 
-// LastRunOf is like RunOf, but also returns a run that has been set aside. It tells what a release has
-// done to the data.
+// LastRunOf is like RunOf, but also returns a run that has been set aside. Use it to determine whether a
+// release may have changed the data.
 func (h *History) LastRunOf(r *Release) *Run {
 	if r != nil && h.SetAside != nil && h.SetAside.Number == r.Number {
 		return h.SetAside
