@@ -105,6 +105,7 @@ func (s *Store) validations() []step {
 		{kinds(object.KindProjectPlacement), s.projects.AdmitPlacement},
 		{kinds(object.KindProjectNetwork, object.KindDockerNetwork), policy(s.projects.CheckSubnets)},
 		{kinds(object.KindProjectNetwork), policy(s.projects.CheckFixedAddresses)},
+		{withPods, policy(unlessFinalizing(s.projects.CheckStaysIsolated))},
 		{kinds(object.KindPersistentVolumeClaim), policy(s.projects.CheckPlacedClaim)},
 		{withPods, unlessFinalizing(s.projects.CheckPlacedMounts)},
 		{withPods, unlessFinalizing(s.security.CheckPodSecurity)},

@@ -39,3 +39,39 @@ func TestFixedAddressBelongsToOneProject(t *testing.T) {
 	apply(projectOn("shared", "172.30.0.0/24", "172.30.0.54"), "applied")
 	apply(projectOn("other", "172.30.0.0/24", "172.30.0.53"), "applied")
 }
+
+func TestWorkloadStaysOnTheNetworksOfAnIsolatedProject(t *testing.T) {
+	t.Parallel()
+	const (
+		label      = "app.kubernetes.io/part-of: default"
+		annotation = "compose.skein.dev/networks: default_default"
+		refused    = "refused: the change takes deployment/web off the networks of project default"
+	)
+	project := func(isolated bool) string {
+		return fmt.Sprintf("{apiVersion: skein.dev/v1, kind: ProjectNetwork, metadata: {name: project}, spec: {isolated: %t}}", isolated)
+	}
+	web := func(label, annotation string) string {
+		return fmt.Sprintf(`{apiVersion: apps/v1, kind: Deployment, metadata: {name: web}, spec: {selector: {matchLabels: {app: web}},
+			template: {metadata: {labels: {app: web, %s}, annotations: {%s}}, spec: {containers: [{name: c, image: "a:1"}]}}}}`, label, annotation)
+	}
+	s, apply := portsFixture(t)
+
+	apply(project(false), "applied")
+	apply(web(label, annotation), "applied")
+	apply(web(label, ""), "applied")
+	apply(web(label, annotation), "applied")
+
+	apply(project(true), "applied")
+	apply(web(label, ""), refused)
+	apply(web("", annotation), refused)
+	apply(web(label, annotation+"-2"), "applied")
+
+	if _, err := s.Apply(t.Context(), admin, manifests(t, web(label, "")), ApplyOptions{DryRun: true}); err != nil {
+		t.Errorf("the plan of a release: %v", err)
+	}
+	release := admin
+	release.InOperation = true
+	if _, err := s.Apply(t.Context(), release, manifests(t, web(label, "")), ApplyOptions{}); err != nil {
+		t.Errorf("a release: %v", err)
+	}
+}

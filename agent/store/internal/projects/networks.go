@@ -8,7 +8,10 @@ import (
 
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/networking"
+	"github.com/skein-dev/skein/agent/object/podspec"
 	"github.com/skein-dev/skein/agent/object/projectnetwork"
+	"github.com/skein-dev/skein/agent/object/release"
+	"github.com/skein-dev/skein/agent/store/internal/describe"
 	"github.com/skein-dev/skein/agent/store/internal/reject"
 	"github.com/skein-dev/skein/agent/store/internal/request"
 	"github.com/skein-dev/skein/internal/project/composenet"
@@ -133,4 +136,37 @@ func requestsOf(spec composenet.ProjectSpec) map[addressRequest]string {
 		}
 	}
 	return out
+}
+
+// CheckStaysIsolated refuses a change that takes a workload of an isolated project off its networks. Its
+// Pods would accept connections from other projects. The CLI of 0.2.0 writes such templates.
+//
+// A release may do so, because a service can switch to the host's network, and an undo can return to an
+// older template. Clients plan a release with a dry run, so those pass too.
+func (ru *Rules) CheckStaysIsolated(w *request.Write) error {
+	if w.Old == nil || w.By.InOperation || w.Set.DryRun {
+		return nil
+	}
+	if !isOnNetworks(w.Old) || isOnNetworks(w.Next) {
+		return nil
+	}
+
+	row, exists := ru.Rows().Get(object.ProjectNetworkKey(w.Key.Namespace))
+	if !exists {
+		return nil
+	}
+	project, err := object.Decode[projectnetwork.ProjectNetwork](row)
+	if err != nil || !project.Spec.Isolated {
+		return err
+	}
+	return reject.Errorf(reject.Refused, "apply the Compose file with the CLI of the cluster's release",
+		"the change takes %s/%s off the networks of project %s, so other projects could reach it%s",
+		describe.Singular(w.Key), w.Key.Name, w.Key.Namespace, reject.NothingChanged)
+}
+
+// isOnNetworks reports whether the isolation of a project applies to the Pods of a workload.
+func isOnNetworks(obj object.Object) bool {
+	template, _ := object.PodTemplateOf(obj)
+	inProject := release.InProject(obj.GetNamespace(), template.Meta.Labels)
+	return inProject && template.Meta.Annotations[podspec.AnnotationNetworks] != ""
 }
