@@ -2,7 +2,6 @@ package cli
 
 import (
 	"context"
-	"crypto/sha256"
 	"errors"
 	"io"
 
@@ -15,27 +14,8 @@ type fakeClusterBackups struct {
 	fake *fake
 }
 
-// ExportCluster sends a backup that has only objects. In "truncated" mode the stream ends early.
-func (f fakeClusterBackups) ExportCluster(_ context.Context, _ *skeinv1.ExportClusterRequest, stream skeinv1connect.ClusterBackupServiceExportClusterServerStream) error {
-	objects := []byte(`{"items":[]}`)
-	sum := sha256.Sum256(objects)
-	messages := []*skeinv1.ExportClusterResponse{
-		{Message: &skeinv1.ExportClusterResponse_Start{Start: &skeinv1.ExportStart{ClusterId: "c1"}}},
-		{Message: &skeinv1.ExportClusterResponse_Part{Part: &skeinv1.ExportPart{Kind: skeinv1.ExportPartKind_EXPORT_PART_KIND_OBJECTS}}},
-		{Message: &skeinv1.ExportClusterResponse_Chunk{Chunk: objects}},
-		{Message: &skeinv1.ExportClusterResponse_PartEnd{PartEnd: &skeinv1.ExportPartEnd{Sha256: sum[:]}}},
-		{Message: &skeinv1.ExportClusterResponse_Warning{Warning: "the hostPath volume /srv is not in the backup"}},
-		{Message: &skeinv1.ExportClusterResponse_Done{Done: true}},
-	}
-	if f.fake.currentMode() == "truncated" {
-		messages = messages[:4]
-	}
-	for _, m := range messages {
-		if err := stream.Send(m); err != nil {
-			return err
-		}
-	}
-	return nil
+func (fakeClusterBackups) SurveyHostPaths(context.Context, *skeinv1.SurveyHostPathsRequest) (*skeinv1.SurveyHostPathsResponse, error) {
+	return &skeinv1.SurveyHostPathsResponse{}, nil
 }
 
 // RestoreCluster restores one Deployment. In "pinned" mode the Deployment is pinned to a missing

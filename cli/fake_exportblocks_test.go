@@ -33,6 +33,7 @@ func (f fakeClusterBackups) ForgetClusterBackup(_ context.Context, req *skeinv1.
 // ExportClusterBlocks sends a backup of the claims shop/ledger and shop/uploads. The modes are:
 //
 //	node-lost      shop/uploads and an image are missing
+//	truncated      the stream ends early
 //	unfrozen       the claims are read without a freeze
 //	damaged-data   shop/ledger has a damaged file
 //	other-cluster  the cluster is c2, which was restored from c1
@@ -46,9 +47,6 @@ func (f fakeClusterBackups) ExportClusterBlocks(_ context.Context, stream skeinv
 	}
 
 	mode := f.fake.currentMode()
-	if mode == "node-lost" && !first.GetAllowIncomplete() {
-		return errors.New("cannot create a complete backup")
-	}
 	start := &skeinv1.ExportStart{ClusterId: "c1"}
 	if mode == "other-cluster" {
 		start = &skeinv1.ExportStart{ClusterId: "c2", RestoredFrom: []string{"c1"}}
@@ -60,6 +58,10 @@ func (f fakeClusterBackups) ExportClusterBlocks(_ context.Context, stream skeinv
 		{Message: &skeinv1.ExportClusterResponse_Part{Part: &skeinv1.ExportPart{Kind: skeinv1.ExportPartKind_EXPORT_PART_KIND_OBJECTS}}},
 		{Message: &skeinv1.ExportClusterResponse_Chunk{Chunk: objects}},
 		{Message: &skeinv1.ExportClusterResponse_PartEnd{PartEnd: &skeinv1.ExportPartEnd{Sha256: sum[:]}}},
+	}
+
+	if mode == "truncated" {
+		return stream.Send(messages[0])
 	}
 
 	key := (*blocks.Key)(first.GetBlockKey())

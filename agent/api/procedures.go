@@ -379,6 +379,7 @@ var procedures = map[string]procedure{
 	rpc.ClusterServiceRestoreSnapshotProcedure:            cluster("create", authz.APIGroup, authz.ResourceClusterBackups),
 	rpc.ClusterBackupServiceExportClusterProcedure:        cluster("get", authz.APIGroup, authz.ResourceClusterBackups),
 	rpc.ClusterBackupServiceExportImageProcedure:          cluster("get", authz.APIGroup, authz.ResourceClusterBackups),
+	rpc.ClusterBackupServiceSurveyHostPathsProcedure:      cluster("get", authz.APIGroup, authz.ResourceClusterBackups),
 	rpc.ClusterBackupServiceExportClusterBlocksProcedure:  cluster("get", authz.APIGroup, authz.ResourceClusterBackups),
 	rpc.ClusterBackupServiceGetBackupSecretProcedure:      cluster("get", authz.APIGroup, authz.ResourceClusterBackups),
 	rpc.ClusterBackupServiceRestoreClusterProcedure:       cluster("create", authz.APIGroup, authz.ResourceClusterBackups),

@@ -98,6 +98,7 @@ var connectCalls = map[string]call{
 
 	skeinv1connect.ClusterBackupServiceExportClusterProcedure:       {verb: podAccess},
 	skeinv1connect.ClusterBackupServiceExportImageProcedure:         {verb: podAccess},
+	skeinv1connect.ClusterBackupServiceSurveyHostPathsProcedure:     {verb: podAccess},
 	skeinv1connect.ClusterBackupServiceExportClusterBlocksProcedure: {verb: podAccess, upload: true},
 	skeinv1connect.ClusterBackupServiceGetBackupSecretProcedure:     {verb: podAccess},
 	skeinv1connect.ClusterBackupServiceRestoreClusterProcedure:      {upload: true},

@@ -37,8 +37,14 @@ func (h *handler) ExportClusterBlocks(ctx context.Context, stream skeinv1connect
 	if len(first.GetBlockKey()) != len(blocks.Key{}) {
 		return backend.BadRequest("the first message must have a block key")
 	}
-	e := &blockExport{Server: h.Server, key: (*blocks.Key)(first.GetBlockKey()), frames: first.GetAllowFrames()}
-	e.strict = !first.GetAllowIncomplete()
+	if !first.GetAllowHostPaths() {
+		return refuse("upgrade the CLI", "this version of the CLI cannot store the host paths of a backup")
+	}
+
+	e := &export{
+		Server: h.Server, namespace: first.GetNamespace(), exclude: first.GetExclude(),
+		key: (*blocks.Key)(first.GetBlockKey()), receiver: stream.Send,
+	}
 	for m := first; err == nil; m, err = stream.Receive() {
 		for ids := m.GetKnown(); len(ids) > 0; ids = ids[len(blocks.ID{}):] {
 			if len(ids) < len(blocks.ID{}) {
@@ -50,70 +56,35 @@ func (h *handler) ExportClusterBlocks(ctx context.Context, stream skeinv1connect
 	if !errors.Is(err, io.EOF) {
 		return err
 	}
-	return h.export(ctx, first.GetNamespace(), e, stream.Send)
+	return e.run(ctx)
 }
 
-// A blockExport is the dataExport of an incremental backup. It sends blocks, without the data
-// that the receiver has.
-type blockExport struct {
-	*Server
-	key   *blocks.Key
-	known blocks.Index[struct{}]
-
-	strict bool // the receiver cannot store an incomplete backup
-	frames bool // the receiver accepts blocks.Frames
-}
-
-func (e *blockExport) image(ctx context.Context, send func(*exportMessage) error, part *skeinv1.ExportPart, img *imageLayout) error {
-	ctx, meter := backupsource.WithMeter(ctx)
-	meter.Expect(part.GetSizeHint())
-	return e.sendPart(send, part, meter, func(sink blocks.Sink, _ *skeinv1.ExportPartEnd) error {
-		return e.writeImageBlocks(ctx, img, e.key, sink)
-	})
-}
-
-func (e *blockExport) group(ctx context.Context, send func(*exportMessage) error, part *skeinv1.ExportPart, read *groupRead) (saved *skeinv1.SavedVolume, err error) {
-	ctx, meter := backupsource.WithMeter(ctx)
-	err = e.sendPart(send, part, meter, func(sink blocks.Sink, end *skeinv1.ExportPartEnd) (err error) {
-		saved, err = e.volumes.WriteBlocks(ctx, read.Group, e.key, sink)
-		if err != nil {
-			return err
-		}
-		end.Namespace = read.Namespace
-		end.Claims = savedClaims(read.Group, saved)
-		end.Unfrozen = saved.GetUnfrozen()
-		end.Damaged = saved.GetDamaged()
-		return read.check(saved)
-	})
-	return saved, err
-}
-
-// sendPart is like the function sendPart, for blocks.
-func (e *blockExport) sendPart(send func(*exportMessage) error, part *skeinv1.ExportPart, meter *backupsource.Meter, write func(blocks.Sink, *skeinv1.ExportPartEnd) error) error {
-	if err := send(&exportMessage{Message: &skeinv1.ExportClusterResponse_Part{Part: part}}); err != nil {
+// sendPart sends the blocks that write produces as one part. write may set fields of the message that
+// ends the part.
+func (e *export) sendPart(part *skeinv1.ExportPart, meter *backupsource.Meter, write func(blocks.Sink, *skeinv1.ExportPartEnd) error) error {
+	if err := e.send(&exportMessage{Message: &skeinv1.ExportClusterResponse_Part{Part: part}}); err != nil {
 		return err
 	}
 
-	messages := &messageSink{send: send, known: &e.known, meter: meter}
-	batches := blocks.NewBatcher(chunkSize, messages.sendBatch)
-	messages.Batcher = batches
-	var sink blocks.Sink = messages
-	if e.frames {
-		sink = frameSink{messages}
-	}
-
+	sink := e.newSink(meter)
 	end := &skeinv1.ExportPartEnd{}
 	if err := write(sink, end); err != nil {
-		return cmp.Or(batches.Flush(), err) // e.known has these blocks, so later parts omit them
+		return cmp.Or(sink.Flush(), err) // e.known has these blocks, so later parts omit them
 	}
-	if err := batches.Flush(); err != nil {
+	if err := sink.Flush(); err != nil {
 		return err
 	}
-	end.Sha256 = batches.Sum()
-	return send(&exportMessage{Message: &skeinv1.ExportClusterResponse_PartEnd{PartEnd: end}})
+	end.Sha256 = sink.Sum()
+	return e.send(&exportMessage{Message: &skeinv1.ExportClusterResponse_PartEnd{PartEnd: end}})
 }
 
-// A messageSink is a blocks.Sink that sends batches of blocks.
+func (e *export) newSink(meter *backupsource.Meter) *messageSink {
+	sink := &messageSink{send: e.send, known: &e.known, meter: meter}
+	sink.Batcher = blocks.NewBatcher(chunkSize, sink.sendBatch)
+	return sink
+}
+
+// A messageSink is a blocks.FrameSink that sends batches of blocks.
 type messageSink struct {
 	*blocks.Batcher
 	send  func(*exportMessage) error
@@ -148,10 +119,7 @@ func (s *messageSink) Put(id blocks.ID, data []byte) error {
 	return s.Batcher.Put(id, data)
 }
 
-// A frameSink is a messageSink that implements blocks.FrameSink.
-type frameSink struct{ *messageSink }
-
-func (s frameSink) PutFrame(f blocks.Frame) error {
+func (s *messageSink) PutFrame(f blocks.Frame) error {
 	for ref := range blocks.Refs(f.Refs) {
 		s.known.Add(ref.ID, struct{}{})
 	}

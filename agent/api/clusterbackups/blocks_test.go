@@ -9,6 +9,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/klauspost/compress/zstd"
+
 	"github.com/skein-dev/skein/internal/backup/blocks"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
@@ -31,38 +33,41 @@ func (a *tableArchiver) ArchiveBlocks(_ context.Context, _ []*skeinv1.BackupSour
 	return &skeinv1.SavedVolume{}, a.err
 }
 
-// exportBlocks adds the received blocks to stored. It returns the parts and the size of those blocks.
-func (w *world) exportBlocks(stored map[blocks.ID][]byte) (parts [][]byte, received int, err error) {
-	stream, err := w.client.ExportClusterBlocks(w.T.Context())
+// A mapSink is a blocks.FrameSink in memory.
+type mapSink struct {
+	stored   map[blocks.ID][]byte
+	received int
+	file     []byte
+}
+
+func (s *mapSink) Has(id blocks.ID) bool { return s.stored[id] != nil }
+
+func (s *mapSink) Put(id blocks.ID, data []byte) error {
+	s.stored[id] = slices.Clone(data)
+	s.received += len(data)
+	return nil
+}
+
+func (s *mapSink) PutFrame(f blocks.Frame) error {
+	data, err := zstd.DecodeTo(nil, f.Compressed)
 	if err != nil {
-		return nil, 0, err
+		return err
 	}
-	defer stream.Close()
-	stream.Send(&skeinv1.ExportClusterBlocksRequest{BlockKey: make([]byte, len(blocks.Key{}))})
-	for id := range stored {
-		stream.Send(&skeinv1.ExportClusterBlocksRequest{Known: id[:]})
+	return blocks.Batch{Put: f.Refs, Data: data}.Deliver(s)
+}
+
+func (s *mapSink) Append(id blocks.ID, _ int) error {
+	s.file = append(s.file, s.stored[id]...)
+	return nil
+}
+
+func (w *world) mustExportTo(stored map[blocks.ID][]byte) *backup {
+	w.T.Helper()
+	b, err := w.exportTo(stored, "")
+	if err != nil {
+		w.T.Fatal(err)
 	}
-	stream.CloseSend()
-	for {
-		m, err := stream.Receive()
-		if err != nil || m.GetDone() {
-			return parts, received, err
-		}
-		if m.GetPart() != nil {
-			parts = append(parts, nil)
-		}
-		put, _ := blocks.ParseRefs(m.GetBlocks().GetPut())
-		data := m.GetBlocks().GetData()
-		for _, ref := range put {
-			stored[ref.ID] = data[:ref.Size]
-			data = data[ref.Size:]
-			received += ref.Size
-		}
-		appended, _ := blocks.ParseRefs(m.GetBlocks().GetAppend())
-		for _, ref := range appended {
-			parts[len(parts)-1] = append(parts[len(parts)-1], stored[ref.ID]...)
-		}
-	}
+	return b
 }
 
 func TestExportOmitsKnownBlocks(t *testing.T) {
@@ -72,19 +77,17 @@ func TestExportOmitsKnownBlocks(t *testing.T) {
 	w.Backend.Cfg.Backups = volume
 	stored := map[blocks.ID][]byte{}
 	for _, limit := range []int{1<<20 + 32<<10, 20 << 10} {
-		parts, received, err := w.exportBlocks(stored)
-		if err != nil {
-			t.Fatal(err)
-		}
-		if !bytes.Equal(parts[1], slices.Concat(volume.log, volume.table)) || !bytes.Equal(parts[len(parts)-1], w.mustExport("").image) || received > limit {
+		b := w.mustExportTo(stored)
+		received := b.received
+		if !bytes.Equal(b.parts[0], slices.Concat(volume.log, volume.table)) || !bytes.Equal(b.image, w.mustExport("").image) || received > limit {
 			t.Errorf("the blocks differ from the volume or the image, or have %d bytes, want at most %d", received, limit)
 		}
 		volume.log = append(volume.log, "shifts the table in the archive"...)
 		volume.table[500_000]++
 	}
 	volume.err = errors.New("the disk failed")
-	if _, _, err := w.exportBlocks(stored); err == nil || !strings.Contains(err.Error(), "back up") {
-		t.Errorf("export of a failing volume: %v", err)
+	if b := w.mustExportTo(stored); !strings.Contains(b.missing, "the disk failed") {
+		t.Errorf("the export of a failing volume reports %q as missing", b.missing)
 	}
 }
 
@@ -92,19 +95,16 @@ func TestExportReadsStoredImageOnce(t *testing.T) {
 	w := startShop(t)
 	w.Backend.Cfg.Backups = &tableArchiver{}
 	stored := map[blocks.ID][]byte{}
-	first, _, err := w.exportBlocks(stored)
-	if err != nil {
-		t.Fatal(err)
-	}
+	first := w.mustExportTo(stored)
 	for digest, data := range w.blobs.data {
 		if data == "layer" {
 			w.blobs.data[digest] = strings.Repeat("x", len(data))
 		}
 	}
-	if again, _, err := w.exportBlocks(stored); err != nil || !bytes.Equal(again[len(again)-1], first[len(first)-1]) {
-		t.Errorf("the second export failed or has another image: %v", err)
+	if again := w.mustExportTo(stored); !bytes.Equal(again.image, first.image) {
+		t.Errorf("the second export has another image; it reports %q as missing", again.missing)
 	}
-	if _, _, err := w.exportBlocks(map[blocks.ID][]byte{}); err == nil || !strings.Contains(err.Error(), "corrupt") {
-		t.Errorf("an export to an empty store did not read the corrupt layer: %v", err)
+	if b := w.mustExport(""); !strings.Contains(b.missing, "corrupt") {
+		t.Errorf("an export to an empty store did not read the corrupt layer; it reports %q as missing", b.missing)
 	}
 }

@@ -4,7 +4,6 @@ import (
 	"archive/tar"
 	"bytes"
 	"context"
-	"crypto/sha256"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -31,6 +30,7 @@ import (
 	"github.com/skein-dev/skein/agent/object/storage"
 	"github.com/skein-dev/skein/agent/scheduling"
 	"github.com/skein-dev/skein/consensus/state"
+	"github.com/skein-dev/skein/internal/backup/blocks"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 	"github.com/skein-dev/skein/proto/skein/v1/skeinv1connect"
 )
@@ -93,10 +93,8 @@ func (b blobs) Blob(_ context.Context, d string, _ int64) (io.ReadCloser, int64,
 // archiver is a fake that writes the claim's name as the content of each archive.
 type archiver struct{ backend.Backups }
 
-func (archiver) Archive(_ context.Context, src *skeinv1.BackupSource, w io.Writer, _ ...*skeinv1.BackupSource) (*skeinv1.SavedVolume, error) {
-	sum := sha256.Sum256([]byte(src.GetClaim()))
-	_, err := io.WriteString(w, src.GetClaim())
-	return &skeinv1.SavedVolume{Sha256: sum[:]}, err
+func (archiver) ArchiveBlocks(_ context.Context, sources []*skeinv1.BackupSource, w blocks.Writer) (*skeinv1.SavedVolume, error) {
+	return &skeinv1.SavedVolume{}, blocks.Write(w, []byte(sources[0].GetClaim()))
 }
 
 // simulate places each group on a separate node and rejects Pods with a node selector.
@@ -175,36 +173,63 @@ func (w *world) bind(name, node string) {
 }
 
 type backup struct {
+	start          *skeinv1.ExportStart
 	objects, image []byte
+	parts          [][]byte // the data of each part that consists of blocks
+	received       int      // the size of the blocks that were sent
 	groups         []*skeinv1.RestoreGroup
 	warnings       string
+	missing        string // the reasons
 }
 
 func (w *world) export(namespace string) (*backup, error) {
-	stream, err := w.client.ExportCluster(w.T.Context(), &skeinv1.ExportClusterRequest{Namespace: namespace})
+	return w.exportTo(map[blocks.ID][]byte{}, namespace)
+}
+
+// exportTo adds the received blocks to stored.
+func (w *world) exportTo(stored map[blocks.ID][]byte, namespace string) (*backup, error) {
+	stream, err := w.client.ExportClusterBlocks(w.T.Context())
 	if err != nil {
 		return nil, err
 	}
 	defer stream.Close()
+	stream.Send(&skeinv1.ExportClusterBlocksRequest{Namespace: namespace, BlockKey: make([]byte, len(blocks.Key{})), AllowHostPaths: true})
+	for id := range stored {
+		stream.Send(&skeinv1.ExportClusterBlocksRequest{Known: id[:]})
+	}
+	stream.CloseSend()
+
 	b := &backup{}
-	kind := skeinv1.ExportPartKind_EXPORT_PART_KIND_UNSPECIFIED
+	sink := &mapSink{stored: stored}
 	for {
 		m, err := stream.Receive()
-		switch {
-		case err != nil:
+		if err != nil {
 			return nil, err
-		case m.GetDone():
-			return b, nil
-		case m.GetPart() != nil:
-			kind = m.GetPart().GetKind()
-		case len(m.GetPartEnd().GetClaims()) > 0:
-			b.groups = append(b.groups, &skeinv1.RestoreGroup{Namespace: m.GetPartEnd().GetNamespace(), Claims: m.GetPartEnd().GetClaims()})
-		case kind == skeinv1.ExportPartKind_EXPORT_PART_KIND_OBJECTS:
-			b.objects = append(b.objects, m.GetChunk()...)
-		case kind == skeinv1.ExportPartKind_EXPORT_PART_KIND_IMAGE:
-			b.image = append(b.image, m.GetChunk()...)
 		}
+		batch := blocks.Batch{Put: m.GetBlocks().GetPut(), Data: m.GetBlocks().GetData(), Frames: m.GetBlocks().GetFrames(), Append: m.GetBlocks().GetAppend()}
+		if err := batch.Deliver(sink); err != nil {
+			return nil, err
+		}
+
+		end := m.GetPartEnd()
+		switch {
+		case m.GetDone():
+			b.received = sink.received
+			return b, nil
+		case m.GetStart() != nil:
+			b.start = m.GetStart()
+		case m.GetPart() != nil:
+			sink.file = nil
+		case len(end.GetClaims()) > 0:
+			b.groups = append(b.groups, &skeinv1.RestoreGroup{Namespace: end.GetNamespace(), Claims: end.GetClaims()})
+			b.parts = append(b.parts, sink.file)
+		case end != nil && sink.file != nil:
+			b.image = append(b.image, sink.file...)
+			b.parts = append(b.parts, sink.file)
+		}
+		b.objects = append(b.objects, m.GetChunk()...)
 		b.warnings += m.GetWarning()
+		b.missing += m.GetMissing().GetReason()
 	}
 }
 

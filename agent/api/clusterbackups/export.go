@@ -2,20 +2,19 @@ package clusterbackups
 
 import (
 	"bufio"
-	"bytes"
+	"cmp"
 	"context"
 	"crypto/sha256"
 	"hash"
-	"io"
 	"slices"
 	"strings"
 
 	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
-	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/internal/backup/backupsource"
+	"github.com/skein-dev/skein/internal/backup/blocks"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
-	"github.com/skein-dev/skein/proto/skein/v1/skeinv1connect"
 )
 
 // chunkSize is the maximum size of the data in one message, in bytes.
@@ -23,114 +22,157 @@ const chunkSize = 256 << 10
 
 type exportMessage = skeinv1.ExportClusterResponse
 
-// ExportCluster implements ClusterBackupService.
-func (h *handler) ExportCluster(ctx context.Context, req *skeinv1.ExportClusterRequest, stream skeinv1connect.ClusterBackupServiceExportClusterServerStream) error {
-	return h.export(ctx, req.GetNamespace(), archiveExport{h.Server}, stream.Send)
+// An export sends the parts of one backup. It reports the data that it cannot read, and continues.
+type export struct {
+	*Server
+	namespace string   // empty for the whole cluster
+	exclude   []string // the patterns of the host's files to leave out
+
+	key   *blocks.Key
+	known blocks.Index[struct{}] // the blocks that the receiver has
+
+	receiver func(*exportMessage) error // must not retain a message's data
+	sendErr  error                      // the receiver's first error
+	inPart   bool
+
+	inv *inventory
 }
 
-// A dataExport sends an image, or the volumes of a claim's consistency group, as one part.
-type dataExport interface {
-	image(ctx context.Context, send func(*exportMessage) error, part *skeinv1.ExportPart, img *imageLayout) error
-	group(ctx context.Context, send func(*exportMessage) error, part *skeinv1.ExportPart, read *groupRead) (*skeinv1.SavedVolume, error)
-}
-
-// export sends the parts of a backup. send must not retain a message's chunk. If data allows it,
-// export reports what it cannot read and continues.
-func (s *Server) export(ctx context.Context, namespace string, data dataExport, send func(*exportMessage) error) error {
-	if !s.IsVoter() {
-		return refuse("try again, or connect to a voter with --server", "node %s is not a voter, so it stores only some of the cluster's objects", s.Cfg.Name)
+func (e *export) run(ctx context.Context) (err error) {
+	if !e.IsVoter() {
+		return refuse("try again, or connect to a voter with --server", "node %s is not a voter, so it stores only some of the cluster's objects", e.Cfg.Name)
 	}
-	inv, err := s.takeInventory(ctx, namespace)
+	e.inv, err = e.takeInventory(ctx, e.namespace)
 	if err != nil {
 		return err
 	}
-	if err := inv.handleIrreversible(namespace, data); err != nil {
+	if err := e.inv.handleIrreversible(e.namespace); err != nil {
 		return err
 	}
-	exportData := s.exportAvailable
-	if !allowsIncomplete(data) {
-		if err := inv.requireAll(data); err != nil {
+	if e.Cfg.Consensus.Leader() == "" {
+		e.inv.warn("the cluster has no leader; the backup contains the objects as node %s last received them", e.Cfg.Name)
+	}
+
+	if err := e.sendObjects(); err != nil {
+		return err
+	}
+	if err := e.sendData(ctx); err != nil {
+		return err
+	}
+	for _, text := range e.inv.warnings {
+		if err := e.send(&exportMessage{Message: &skeinv1.ExportClusterResponse_Warning{Warning: text}}); err != nil {
 			return err
 		}
-		exportData = s.exportAll
 	}
-	if s.Cfg.Consensus.Leader() == "" {
-		inv.warn("the cluster has no leader; the backup contains the objects as node %s last received them", s.Cfg.Name)
+	return e.send(&exportMessage{Message: &skeinv1.ExportClusterResponse_Done{Done: true}})
+}
+
+// send remembers the receiver's error, because a failed part does not reveal which side has failed.
+func (e *export) send(m *exportMessage) error {
+	if e.sendErr != nil {
+		return e.sendErr
 	}
-	start := &skeinv1.ExportStart{ClusterId: s.Cfg.Cluster.ID, Version: s.Cfg.Versions.GetVersion()}
-	if start.RestoredFrom, err = s.restoredFrom(namespace); err != nil {
+
+	if m.GetBlocks() == nil {
+		e.inPart = m.GetPart() != nil
+	}
+	e.sendErr = e.receiver(m)
+	return e.sendErr
+}
+
+// notify sends the reason for a pause of the export.
+func (e *export) notify(reason string) error {
+	return e.send(&exportMessage{Message: &skeinv1.ExportClusterResponse_Waiting{Waiting: reason}})
+}
+
+// abortPart ends a part that has failed. It returns an error if the export cannot continue.
+func (e *export) abortPart(ctx context.Context) error {
+	if err := cmp.Or(ctx.Err(), e.sendErr); err != nil || !e.inPart {
 		return err
 	}
-	start.HostPaths = inv.hostPaths
-	if err := send(&exportMessage{Message: &skeinv1.ExportClusterResponse_Start{Start: start}}); err != nil {
-		return err
-	}
-	err = sendPart(send, &skeinv1.ExportPart{Kind: skeinv1.ExportPartKind_EXPORT_PART_KIND_OBJECTS}, func(w io.Writer, _ *skeinv1.ExportPartEnd) error {
-		return inv.objects.write(w)
-	})
+	return e.send(&exportMessage{Message: &skeinv1.ExportClusterResponse_PartAbort{PartAbort: true}})
+}
+
+// sendObjects starts the export, and sends its first part.
+func (e *export) sendObjects() (err error) {
+	start := &skeinv1.ExportStart{ClusterId: e.Cfg.Cluster.ID, Version: e.Cfg.Versions.GetVersion(), HostPaths: e.inv.hostPaths}
+	start.RestoredFrom, err = e.restoredFrom(e.namespace)
 	if err != nil {
 		return err
 	}
-	if err := exportData(ctx, inv, data, send); err != nil {
+	if err := e.send(&exportMessage{Message: &skeinv1.ExportClusterResponse_Start{Start: start}}); err != nil {
 		return err
 	}
-	for _, text := range inv.warnings {
-		if err := send(&exportMessage{Message: &skeinv1.ExportClusterResponse_Warning{Warning: text}}); err != nil {
-			return err
-		}
+
+	part := &skeinv1.ExportPart{Kind: skeinv1.ExportPartKind_EXPORT_PART_KIND_OBJECTS}
+	if err := e.send(&exportMessage{Message: &skeinv1.ExportClusterResponse_Part{Part: part}}); err != nil {
+		return err
 	}
-	return send(&exportMessage{Message: &skeinv1.ExportClusterResponse_Done{Done: true}})
+	chunks := &chunkWriter{send: e.send, sum: sha256.New()}
+	w := bufio.NewWriterSize(chunks, chunkSize)
+	if err := e.inv.objects.write(w); err != nil {
+		return err
+	}
+	if err := w.Flush(); err != nil {
+		return err
+	}
+	end := &skeinv1.ExportPartEnd{Sha256: chunks.sum.Sum(nil)}
+	return e.send(&exportMessage{Message: &skeinv1.ExportClusterResponse_PartEnd{PartEnd: end}})
 }
 
-// exportAll sends one part for each consistency group and each image, and stops at the first
-// failure. The volumes come first, so that they are saved as soon as possible after the objects.
-func (s *Server) exportAll(ctx context.Context, inv *inventory, data dataExport, send func(*exportMessage) error) error {
-	for _, claim := range inv.claims {
-		if inv.saved[object.KeyOf(claim)] {
-			continue
-		}
-		if err := s.exportGroup(ctx, inv, data, send, claim); err != nil {
-			return s.withContext(ctx, "back up "+describe(claim), err)
-		}
-	}
-	for _, img := range inv.images {
-		if err := exportImage(ctx, data, send, img); err != nil {
-			return refuse("", "back up image %s: %v", img.spec.Reference, err)
-		}
-	}
-	return nil
-}
-
-// exportGroup sends a claim's consistency group, and adds its claims to inv.saved.
-func (s *Server) exportGroup(ctx context.Context, inv *inventory, data dataExport, send func(*exportMessage) error, claim *corev1.PersistentVolumeClaim) error {
-	read, err := s.planRead(ctx, inv, claim, func(reason string) error {
-		if !allowsIncomplete(data) {
-			return nil // the receiver does not know the message
-		}
-		return send(&exportMessage{Message: &skeinv1.ExportClusterResponse_Waiting{Waiting: reason}})
-	})
+// sendGroup sends a claim's consistency group, and adds its claims to inv.saved.
+func (e *export) sendGroup(ctx context.Context, claim *corev1.PersistentVolumeClaim) error {
+	read, err := e.planRead(ctx, e.inv, claim, e.notify)
 	if err != nil || read.empty {
 		return err
 	}
 
-	part := &skeinv1.ExportPart{Kind: skeinv1.ExportPartKind_EXPORT_PART_KIND_VOLUMES, SizeHint: claim.Spec.Resources.Requests.Storage().Value()}
-	result, err := data.group(ctx, send, part, read)
+	var saved *skeinv1.SavedVolume
+	ctx, meter := backupsource.WithMeter(ctx)
+	part := &skeinv1.ExportPart{Kind: skeinv1.ExportPartKind_EXPORT_PART_KIND_VOLUMES}
+	err = e.sendPart(part, meter, func(sink blocks.Sink, end *skeinv1.ExportPartEnd) (err error) {
+		saved, err = e.volumes.WriteBlocks(ctx, read.Group, e.key, sink)
+		if err != nil {
+			return err
+		}
+		describeGroup(end, read.Group, saved)
+		return read.check(saved)
+	})
 	if err != nil {
 		return err
 	}
 
-	for _, name := range savedClaims(read.Group, result) {
-		inv.saved[claimKey(claim.Namespace, name)] = true
-	}
-	for _, notice := range result.GetNotices() {
-		inv.warn("%s: %s", describe(claim), notice)
-	}
+	e.inv.markSaved(read.Group, saved)
 	return nil
 }
 
-func exportImage(ctx context.Context, data dataExport, send func(*exportMessage) error, img *imageLayout) error {
-	part := &skeinv1.ExportPart{Kind: skeinv1.ExportPartKind_EXPORT_PART_KIND_IMAGE, Image: img.spec.Reference, SizeHint: img.spec.Size}
-	return data.image(ctx, send, part, img)
+// describeGroup completes the end of a consistency group's part.
+func describeGroup(end *skeinv1.ExportPartEnd, group backupsource.Group, saved *skeinv1.SavedVolume) {
+	end.Namespace = group.Namespace
+	end.Claims = savedClaims(group, saved)
+	end.Unfrozen = saved.GetUnfrozen()
+	end.Damaged = saved.GetDamaged()
+}
+
+// markSaved records that a consistency group has been exported.
+func (inv *inventory) markSaved(group backupsource.Group, saved *skeinv1.SavedVolume) {
+	for _, name := range savedClaims(group, saved) {
+		inv.saved[claimKey(group.Namespace, name)] = true
+	}
+
+	claim := &corev1.PersistentVolumeClaim{ObjectMeta: metav1.ObjectMeta{Namespace: group.Namespace, Name: group.Claim}}
+	for _, notice := range saved.GetNotices() {
+		inv.warn("%s: %s", describe(claim), notice)
+	}
+}
+
+func (e *export) sendImage(ctx context.Context, img *imageLayout) error {
+	ctx, meter := backupsource.WithMeter(ctx)
+	meter.Expect(img.spec.Size)
+	part := &skeinv1.ExportPart{Kind: skeinv1.ExportPartKind_EXPORT_PART_KIND_IMAGE, Image: img.spec.Reference}
+	return e.sendPart(part, meter, func(sink blocks.Sink, _ *skeinv1.ExportPartEnd) error {
+		return e.writeImageBlocks(ctx, img, e.key, sink)
+	})
 }
 
 // savedClaims returns the names of the claims in an archive, the main one first.
@@ -140,71 +182,6 @@ func savedClaims(group backupsource.Group, saved *skeinv1.SavedVolume) []string 
 		names = append(names, strings.TrimPrefix(other.GetClaim(), group.Namespace+"/"))
 	}
 	return names
-}
-
-// withContext prefixes err with the name of an operation. err may come from another node.
-func (s *Server) withContext(ctx context.Context, operation string, err error) error {
-	if ctx.Err() != nil {
-		return ctx.Err()
-	}
-	_, _, info := s.Explain(ctx, err)
-	return refuse(info.GetHint(), "%s: %s", operation, s.ErrorText(ctx, err))
-}
-
-// An archiveExport is the dataExport of a self-contained backup.
-type archiveExport struct{ *Server }
-
-func (e archiveExport) image(ctx context.Context, send func(*exportMessage) error, part *skeinv1.ExportPart, img *imageLayout) error {
-	return sendPart(send, part, func(w io.Writer, _ *skeinv1.ExportPartEnd) error { return e.writeImage(ctx, w, img) })
-}
-
-func (e archiveExport) group(ctx context.Context, send func(*exportMessage) error, part *skeinv1.ExportPart, read *groupRead) (saved *skeinv1.SavedVolume, err error) {
-	ctx, meter := backupsource.WithMeter(ctx)
-	sendWithProgress := func(m *exportMessage) error {
-		m.BytesRead, m.BytesTotal = meter.Counts()
-		return send(m)
-	}
-
-	err = sendPart(sendWithProgress, part, func(w io.Writer, end *skeinv1.ExportPartEnd) (err error) {
-		saved, err = e.saveGroup(ctx, w, read)
-		end.Namespace = read.Namespace
-		end.Claims = savedClaims(read.Group, saved)
-		end.Unfrozen = saved.GetUnfrozen()
-		end.Damaged = saved.GetDamaged()
-		return err
-	})
-	return saved, err
-}
-
-func (s *Server) saveGroup(ctx context.Context, w io.Writer, read *groupRead) (*skeinv1.SavedVolume, error) {
-	sum := sha256.New()
-	result, err := s.volumes.WriteGroup(ctx, read.Group, io.MultiWriter(w, sum))
-	if err != nil {
-		return nil, err
-	}
-	if !bytes.Equal(result.GetSha256(), sum.Sum(nil)) {
-		return nil, refuse("try again", "the data was truncated or corrupted in transit")
-	}
-	return result, read.check(result)
-}
-
-// sendPart sends the data that write produces as one part. write may set fields of the message that
-// ends the part.
-func sendPart(send func(*exportMessage) error, part *skeinv1.ExportPart, write func(io.Writer, *skeinv1.ExportPartEnd) error) error {
-	if err := send(&exportMessage{Message: &skeinv1.ExportClusterResponse_Part{Part: part}}); err != nil {
-		return err
-	}
-	chunks := &chunkWriter{send: send, sum: sha256.New()}
-	end := &skeinv1.ExportPartEnd{}
-	w := bufio.NewWriterSize(chunks, chunkSize)
-	if err := write(w, end); err != nil {
-		return err
-	}
-	if err := w.Flush(); err != nil {
-		return err
-	}
-	end.Sha256 = chunks.sum.Sum(nil)
-	return send(&exportMessage{Message: &skeinv1.ExportClusterResponse_PartEnd{PartEnd: end}})
 }
 
 type chunkWriter struct {

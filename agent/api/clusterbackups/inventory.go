@@ -55,22 +55,6 @@ func (inv *inventory) addHostPath(path string, user object.Object) {
 	}
 }
 
-// requireAll returns an error if any data is unavailable.
-func (inv *inventory) requireAll(data dataExport) error {
-	if len(inv.problems) == 0 {
-		return nil
-	}
-	var reasons []string
-	for _, p := range inv.problems {
-		reasons = append(reasons, p.GetReason())
-	}
-	hint := inv.problems[0].GetHint()
-	if _, ok := data.(archiveExport); ok {
-		hint += "; a backup with --incremental saves everything else"
-	}
-	return refuse(hint, "cannot create a complete backup: %s", summarize(reasons, "; "))
-}
-
 // takeInventory reads the objects at one log index, and checks which data is available.
 func (s *Server) takeInventory(ctx context.Context, namespace string) (*inventory, error) {
 	inv := &inventory{saved: map[state.Key]bool{}, includedTrials: map[string]string{}}

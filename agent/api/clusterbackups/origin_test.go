@@ -138,16 +138,7 @@ func TestSnapshotOfAnotherClusterPausesVolumeSchedules(t *testing.T) {
 // ancestors returns the clusters that an export of a namespace names as restored.
 func (w *world) ancestors(namespace string) string {
 	w.T.Helper()
-	stream, err := w.client.ExportCluster(w.T.Context(), &skeinv1.ExportClusterRequest{Namespace: namespace})
-	if err != nil {
-		w.T.Fatal(err)
-	}
-	defer stream.Close()
-	first, err := stream.Receive()
-	if err != nil {
-		w.T.Fatal(err)
-	}
-	return strings.Join(first.GetStart().GetRestoredFrom(), " ")
+	return strings.Join(w.mustExport(namespace).start.GetRestoredFrom(), " ")
 }
 
 func TestExportNamesTheRestoredClusters(t *testing.T) {

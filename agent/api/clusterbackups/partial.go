@@ -1,7 +1,6 @@
 package clusterbackups
 
 import (
-	"cmp"
 	"context"
 	"slices"
 	"strings"
@@ -26,24 +25,6 @@ const (
 	maxFailoverRetry   = 10 * time.Second
 )
 
-// allowsIncomplete reports whether the receiver of an export can store an incomplete backup.
-func allowsIncomplete(data dataExport) bool {
-	e, ok := data.(*blockExport)
-	return ok && !e.strict
-}
-
-// A partialExport sends the data that can be read, and reports the rest as missing. Its methods
-// return an error only if the receiver fails or the context ends.
-type partialExport struct {
-	*Server
-	inv  *inventory
-	data dataExport
-
-	receiver func(*exportMessage) error
-	sendErr  error // the receiver's first error
-	inPart   bool
-}
-
 // A failedGroup is a consistency group whose last attempt has failed.
 type failedGroup struct {
 	claims      []*corev1.PersistentVolumeClaim
@@ -51,9 +32,11 @@ type failedGroup struct {
 	failingOver bool                   // a later attempt may succeed
 }
 
-// exportAvailable is like exportAll, but continues after data that cannot be read.
-func (s *Server) exportAvailable(ctx context.Context, inv *inventory, data dataExport, send func(*exportMessage) error) error {
-	e := &partialExport{Server: s, inv: inv, data: data, receiver: send}
+// sendData sends the data that can be read, and reports the rest as missing. The volumes come first, so
+// that they are saved as soon as possible after the objects. Like the other methods in this file, it
+// returns an error only if the receiver fails or the context ends.
+func (e *export) sendData(ctx context.Context) error {
+	inv := e.inv
 	failed, err := e.tryClaims(ctx, inv.claims)
 	if err != nil {
 		return err
@@ -87,32 +70,15 @@ func (s *Server) exportAvailable(ctx context.Context, inv *inventory, data dataE
 	return nil
 }
 
-// send remembers the receiver's error, because a failed part does not reveal which side has failed.
-func (e *partialExport) send(m *exportMessage) error {
-	if e.sendErr == nil {
-		e.inPart = m.GetPart() != nil || m.GetBlocks() != nil
-		e.sendErr = e.receiver(m)
-	}
-	return e.sendErr
-}
-
-// abortPart ends a part that has failed. It returns an error if the export cannot continue.
-func (e *partialExport) abortPart(ctx context.Context) error {
-	if err := cmp.Or(ctx.Err(), e.sendErr); err != nil || !e.inPart {
-		return err
-	}
-	return e.send(&exportMessage{Message: &skeinv1.ExportClusterResponse_PartAbort{PartAbort: true}})
-}
-
 // tryImages sends the images, and returns those that are missing.
-func (e *partialExport) tryImages(ctx context.Context) (missing []*skeinv1.ExportMissing, _ error) {
+func (e *export) tryImages(ctx context.Context) (missing []*skeinv1.ExportMissing, _ error) {
 	for _, problem := range e.inv.problems {
 		if problem.GetImage() != "" {
 			missing = append(missing, problem)
 		}
 	}
 	for _, img := range e.inv.images {
-		if cause := exportImage(ctx, e.data, e.send, img); cause != nil {
+		if cause := e.sendImage(ctx, img); cause != nil {
 			if err := e.abortPart(ctx); err != nil {
 				return nil, err
 			}
@@ -123,7 +89,7 @@ func (e *partialExport) tryImages(ctx context.Context) (missing []*skeinv1.Expor
 }
 
 // tryClaims makes one attempt for each consistency group among claims, and returns those that failed.
-func (e *partialExport) tryClaims(ctx context.Context, claims []*corev1.PersistentVolumeClaim) (failed []*failedGroup, _ error) {
+func (e *export) tryClaims(ctx context.Context, claims []*corev1.PersistentVolumeClaim) (failed []*failedGroup, _ error) {
 	claims = slices.Clone(claims)
 	for len(claims) > 0 {
 		claim := claims[0]
@@ -137,7 +103,7 @@ func (e *partialExport) tryClaims(ctx context.Context, claims []*corev1.Persiste
 		g := &failedGroup{claims: []*corev1.PersistentVolumeClaim{claim}, cause: e.checkVolume(claim, volume)}
 		unreachable := false
 		if g.cause == nil {
-			cause := e.exportGroup(ctx, e.inv, e.data, e.send, claim)
+			cause := e.sendGroup(ctx, claim)
 			if cause == nil {
 				continue
 			}
@@ -208,7 +174,7 @@ func (s *Server) isFailingOver(volume *corev1.PersistentVolume, unreachable bool
 }
 
 // awaitFailovers retries the groups that are failing over, and returns all groups that have failed.
-func (e *partialExport) awaitFailovers(ctx context.Context, groups []*failedGroup) (failed []*failedGroup, _ error) {
+func (e *export) awaitFailovers(ctx context.Context, groups []*failedGroup) (failed []*failedGroup, _ error) {
 	deadline := e.Cfg.Now().Add(failoverTimeout)
 	for backoff := firstFailoverRetry; ; backoff = min(2*backoff, maxFailoverRetry) {
 		var retry []*corev1.PersistentVolumeClaim
@@ -227,7 +193,7 @@ func (e *partialExport) awaitFailovers(ctx context.Context, groups []*failedGrou
 
 		if backoff == firstFailoverRetry {
 			reason := "waiting for the failover of " + strings.Join(names, ", ")
-			if err := e.send(&exportMessage{Message: &skeinv1.ExportClusterResponse_Waiting{Waiting: reason}}); err != nil {
+			if err := e.notify(reason); err != nil {
 				return nil, err
 			}
 		}

@@ -49,7 +49,6 @@ func (a *flakyArchiver) ArchiveBlocks(_ context.Context, sources []*skeinv1.Back
 // A partialBackup writes an incremental backup through the API, as the CLI does.
 type partialBackup struct {
 	*world
-	strict  bool
 	waiting func(reason string)
 	sent    *strings.Builder // receives the chunks of all parts; may be nil
 }
@@ -73,7 +72,7 @@ func (p partialBackup) create() (*clusterbackup.Record, *clusterbackup.Contents,
 			return err
 		}
 		defer stream.Close()
-		stream.Send(&skeinv1.ExportClusterBlocksRequest{BlockKey: key[:], AllowIncomplete: !p.strict})
+		stream.Send(&skeinv1.ExportClusterBlocksRequest{BlockKey: key[:], AllowHostPaths: true})
 		stream.CloseSend()
 		for {
 			m, err := stream.Receive()
@@ -150,10 +149,6 @@ func TestExportSavesWhatItCan(t *testing.T) {
 			w := startShop(t)
 			w.Backend.Cfg.Backups = &flakyArchiver{failing: tt.failing}
 			tt.change(w)
-
-			if _, _, err := (partialBackup{world: w, strict: true}).create(); err == nil || !strings.Contains(err.Error(), tt.reason) {
-				t.Errorf("the export for an earlier release returned %v, want an error with %q", err, tt.reason)
-			}
 
 			record, contents := partialBackup{world: w}.mustCreate()
 			if diff := cmp.Diff([][]string{record.HashClaims(tt.saved), record.HashClaims(tt.missing)}, [][]string{record.Claims, record.Missing}); diff != "" {

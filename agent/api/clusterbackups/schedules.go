@@ -1,13 +1,11 @@
 package clusterbackups
 
 import (
-	"cmp"
 	"context"
 	"crypto/sha256"
 	"encoding/json"
 	"errors"
 	"fmt"
-	"iter"
 	"time"
 
 	"connectrpc.com/connect/v2"
@@ -18,11 +16,10 @@ import (
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/cluster"
 	"github.com/skein-dev/skein/agent/object/schedule"
-	"github.com/skein-dev/skein/agent/object/storage/backup"
 	"github.com/skein-dev/skein/agent/store"
 	"github.com/skein-dev/skein/consensus/state"
-	"github.com/skein-dev/skein/internal/backup/blocks"
 	"github.com/skein-dev/skein/internal/backup/clusterbackup"
+	"github.com/skein-dev/skein/internal/backup/exclude"
 	"github.com/skein-dev/skein/internal/backup/s3bucket"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
@@ -84,6 +81,9 @@ func (h *handler) PutBackupSchedule(ctx context.Context, req *skeinv1.PutBackupS
 		}
 	}
 	out.Replaced = old != nil
+	if old != nil && !req.GetExcludeChosen() {
+		next.Spec.Exclude = old.Spec.Exclude
+	}
 	out.Notices = append(out.Notices, mergeSettings(&next.Spec, old, req)...)
 	notices, err := h.reviewRetention(ctx, next, old)
 	if err != nil {
@@ -142,6 +142,9 @@ func (s *Server) newSchedule(ctx context.Context, req *skeinv1.PutBackupSchedule
 			return nil, backend.NoSuchObject(&skeinv1.ObjectRef{Kind: object.KindNamespace, Name: ns})
 		}
 	}
+	if _, err := exclude.Parse(req.GetExclude()); err != nil {
+		return nil, backend.BadRequest("%v", err)
+	}
 	keys := &scheduleKeys{
 		AccessKey: req.GetAccessKey(), SecretKey: req.GetSecretKey(), SessionToken: req.GetSessionToken(), CABundle: req.GetCaBundle(),
 		Backup: clusterbackup.Key{Recipient: req.GetRecipient(), Encrypted: req.GetEncryptedKey()}, Fingerprint: req.GetKeyFingerprint(),
@@ -153,7 +156,7 @@ func (s *Server) newSchedule(ctx context.Context, req *skeinv1.PutBackupSchedule
 	spec := cluster.BackupScheduleSpec{
 		Destination: req.GetDestination(), Namespace: req.GetNamespace(), Schedule: req.GetSchedule(),
 		Keep: seconds(requestedKeep(req)), Endpoint: req.GetEndpoint(), Region: req.GetRegion(),
-		Incremental: len(keys.Fingerprint) > 0,
+		Incremental: len(keys.Fingerprint) > 0, Exclude: req.GetExclude(),
 	}
 	spec.CheckPacks = spec.Incremental
 	spec.PassphraseFile = usablePath(req.GetPassphraseFile())
@@ -203,7 +206,7 @@ func (s *Server) scheduleInfo(b *cluster.BackupSchedule) *skeinv1.BackupSchedule
 		MissingClaims: gaps.MissingClaims, MissingImages: gaps.MissingImages, UnfrozenClaims: gaps.Unfrozen, HostPaths: gaps.HostPaths, Notes: gaps.Notes(),
 		VerifiedBackup: b.Status.VerifiedBackup, VerifiedUnix: unixOrZero(b.Status.Verified),
 		PacksCheckedUnix: unixOrZero(b.Status.Check.Finished), CheckError: b.Status.Check.Error, DamagedBackups: int64(b.Status.Damaged),
-		CheckPercent: new(int32(b.Spec.CheckedPercent())),
+		CheckPercent: new(int32(b.Spec.CheckedPercent())), Exclude: b.Spec.Exclude, MissingPaths: gaps.MissingPaths,
 	}
 	if gaps.Incomplete() && b.Status.Error == "" {
 		info.Incomplete = true
@@ -282,67 +285,4 @@ func (s *Server) startsFreshSet(ctx context.Context, b *cluster.BackupSchedule) 
 	}
 	fresh, _ := clusterbackup.StartsFreshSet(ctx, bucket, inc)
 	return fresh
-}
-
-func (s *Server) writeBackup(ctx context.Context, b *cluster.BackupSchedule, bucket clusterbackup.Store, keys *scheduleKeys) (*clusterbackup.Record, *clusterbackup.Contents, error) {
-	export := func(ctx context.Context, data dataExport, send func(*exportMessage) error) error {
-		var storeErr error // kept separately: export would attribute it to the current part
-		err := s.export(ctx, b.Spec.Namespace, data, func(m *exportMessage) error {
-			storeErr = send(m)
-			return storeErr
-		})
-		return cmp.Or(storeErr, err)
-	}
-	opt := clusterbackup.Options{Key: keys.Backup, Time: s.Cfg.Now(), Namespace: b.Spec.Namespace, Schedule: b.Name}
-	if !b.Spec.Incremental {
-		return clusterbackup.Create(ctx, bucket, func(ctx context.Context, send func(*exportMessage) error) error {
-			return export(ctx, archiveExport{s}, send)
-		}, opt)
-	}
-	inc, err := s.incremental(keys)
-	if err != nil {
-		return nil, nil, err
-	}
-	w, err := clusterbackup.Begin(ctx, bucket, inc, opt)
-	if err != nil {
-		return nil, nil, err
-	}
-	if w.Fresh() {
-		s.Log.Info("starting a fresh set of backup packs", "schedule", b.Name)
-	}
-	return w.Export(func(ctx context.Context, key *blocks.Key, known iter.Seq[blocks.ID], send func(*exportMessage) error) error {
-		e := &blockExport{Server: s, key: key, frames: true}
-		for id := range known {
-			e.known.Add(id, struct{}{})
-		}
-		return export(ctx, e, send)
-	})
-}
-
-// CreateBackup writes one backup for a schedule. An incomplete backup is not an error.
-func (s *Server) CreateBackup(ctx context.Context, b *cluster.BackupSchedule) (*clusterbackup.Record, *clusterbackup.Contents, error) {
-	bucket, keys, err := s.openSchedule(b)
-	if err != nil {
-		return nil, nil, err
-	}
-	record, contents, err := s.writeBackup(ctx, b, bucket, keys)
-	if err == nil {
-		stored := storedBackup{
-			id: record.ID, started: record.Time, damagedClaims: contents.DamagedClaimNames(),
-			location: backup.Location{Destination: b.Spec.Destination, PassphraseFile: b.Spec.PassphraseFile},
-		}
-		if err := s.recordBackup(ctx, stored, contents.Groups()); err != nil {
-			s.Log.Warn("cannot record a cluster backup on its volumes", "backup", record.ID, "err", err)
-		}
-		return record, contents, nil
-	}
-	hint := bucketHint(err)
-	_, _, info := s.Explain(ctx, err)
-	if hint == "" {
-		hint = info.GetHint()
-	}
-	if hint != "" {
-		err = fmt.Errorf("%w; %s", err, hint)
-	}
-	return nil, nil, err
 }

@@ -5,7 +5,6 @@ package clusterbackups
 
 import (
 	"context"
-	"io"
 	"net/http"
 
 	"connectrpc.com/connect/v2"
@@ -21,8 +20,6 @@ import (
 
 // Volumes reads the data stored in claims, on any node.
 type Volumes interface {
-	// WriteGroup writes the archive of a claim's consistency group to w.
-	WriteGroup(ctx context.Context, group backupsource.Group, w io.Writer) (*skeinv1.SavedVolume, error)
 	// WriteBlocks passes the uncompressed archive of a claim's consistency group to sink.
 	WriteBlocks(ctx context.Context, group backupsource.Group, key *blocks.Key, sink blocks.Sink) (*skeinv1.SavedVolume, error)
 }

@@ -217,17 +217,13 @@ func (s *Server) checkBeforeTrial(before *release.History, group backupsource.Gr
 }
 
 // handleIrreversible decides about the projects whose state from before their trial cannot be read.
-func (inv *inventory) handleIrreversible(namespace string, data dataExport) error {
+func (inv *inventory) handleIrreversible(namespace string) error {
 	for _, trial := range inv.irreversible {
 		reason := trial.Reason() + ", and its earlier state cannot be read"
-		switch {
-		case namespace != "":
+		if namespace != "" {
 			return refuse(trial.Hint(), "%s", reason)
-		case allowsIncomplete(data):
-			inv.withhold(&skeinv1.ExportMissing{Namespace: trial.Project, Reason: reason, Hint: trial.Hint()})
-		default:
-			inv.warn("%s; the backup has its objects and data as the trial has left them, so keep an earlier backup", reason)
 		}
+		inv.withhold(&skeinv1.ExportMissing{Namespace: trial.Project, Reason: reason, Hint: trial.Hint()})
 	}
 	return nil
 }

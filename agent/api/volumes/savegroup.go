@@ -1,26 +1,12 @@
 package volumes
 
 import (
-	"context"
-	"io"
-
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/skein-dev/skein/agent/object/storage"
 	"github.com/skein-dev/skein/internal/backup/backupsource"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
-
-// WriteGroup is like WriteArchive for a cluster backup. It does not wait for a trial, and no trial waits
-// for it.
-func (s *Server) WriteGroup(ctx context.Context, group backupsource.Group, w io.Writer) (*skeinv1.SavedVolume, error) {
-	req, volume, err := s.groupRequest(group)
-	if err != nil {
-		return nil, err
-	}
-
-	return s.archiveLive(ctx, volume, req, w)
-}
 
 // groupRequest returns the request for the data of a group, and the volume of its main claim.
 func (s *Server) groupRequest(group backupsource.Group) (*skeinv1.ArchiveVolumeRequest, *corev1.PersistentVolume, error) {

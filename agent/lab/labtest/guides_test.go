@@ -28,7 +28,7 @@ import (
 )
 
 // The tests in this file run the guides in docs/start, docs/deploy and docs/operate, and the
-// examples in docs/reference/backups.md.
+// examples in the reference pages on backups.
 //
 // Each sh block runs in its own bash with -e and pipefail. Exported variables carry over to the
 // page's next block. A yaml block whose first line is "# NAME.yaml" is written to that file. The
@@ -64,7 +64,7 @@ const (
 // leader. Pages that create an Ingress cannot follow deploy/exposing, whose Service takes port 80.
 var guideSequences = [][]string{
 	{"start/install", tutorialGuide, "start/concepts", "start/coming-from", "deploy/compose", "deploy/ci", "deploy/examples", "operate/monitoring", "operate/dashboard"},
-	{"operate/backup", "reference/backups", "operate/access", "operate/production", "operate/logs", "deploy/https", "deploy/login", "deploy/gateway", "operate/troubleshooting", "deploy/jobs", "deploy/autoscaling", "deploy/database"},
+	{"operate/backup", "reference/restores", "reference/volume-backups", "reference/backups", "operate/access", "operate/production", "operate/logs", "deploy/https", "deploy/login", "deploy/gateway", "operate/troubleshooting", "deploy/jobs", "deploy/autoscaling", "deploy/database"},
 	{"operate/nodes", "operate/upgrade", "operate/damaged-files", "operate/security", "deploy/exposing", "deploy/volumes", "deploy/images", "deploy/updates", "deploy/api-access", "deploy/configuration", "deploy/kubectl"},
 	{"operate/failures", "operate/dead-server", "operate/notifications", "operate/drill", "deploy/dns", "deploy/helm", "deploy/operators", "deploy/gitops", "start/move-from-docker"},
 	{"deploy/mirrored-volumes"},

@@ -183,7 +183,17 @@ func TestTwoNodeClusterFailures(t *testing.T) {
 	before := processes(t, other)
 
 	l.lab("kill", voter)
-	l.expectError(7, "no voter is reachable", "scale", "deploy/web", "--replicas", "1", "--timeout", "3s")
+	l.await(recoveryTimeout, "a write that is refused for lack of a voter", func() string {
+		// Until the survivor notices the failure, it forwards the write, and reports that the leader does not respond.
+		got := l.try("scale", "deploy/web", "--replicas", "1", "--timeout", "3s")
+		if got.code != 7 {
+			t.Fatalf("skein scale: exit code %d, want 7\n%s%s", got.code, got.out, got.err)
+		}
+		if !strings.Contains(got.err, "no voter is reachable") {
+			return got.err
+		}
+		return ""
+	})
 	l.expectError(7, "cannot verify your token", "get", "pods") // root on the local socket, below, needs no token
 	contains(l, "get pods through the local socket", l.tryOn(other, "get", "pods").out, "web-")
 	if diff := cmp.Diff(before, processes(t, other)); diff != "" || len(before) != 2 {

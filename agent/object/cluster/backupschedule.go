@@ -39,12 +39,16 @@ type BackupScheduleSpec struct {
 	Keep        metav1.Duration `json:"keep"`
 	Endpoint    string          `json:"endpoint,omitempty"`
 	Region      string          `json:"region,omitempty"`
-	// Incremental means that the backups share the data that has not changed.
+	// Incremental is false in the schedules for which releases up to 0.7.0 wrote full backups. Those start
+	// a new set of packs each week, because their buckets may expire or lock files by age.
 	Incremental bool `json:"incremental,omitempty"`
 	// Paused is set by a restore, because the original cluster may still use the destination.
 	Paused bool `json:"paused,omitempty"`
 	// SealedKeys holds the bucket's credentials and the backup key, sealed like a Secret's values.
 	SealedKeys []byte `json:"sealedKeys"`
+
+	// Exclude has the patterns of the host's files that the backups leave out; see package exclude.
+	Exclude []string `json:"exclude,omitempty"`
 
 	Retention BackupRetention `json:"retention,omitzero"`
 	// CheckPacks enables the weekly PackCheck. The schedules of release 0.4.0 lack it, so that an
@@ -82,6 +86,9 @@ type BackupScheduleStatus struct {
 	// LastSuccess of that backup. Both are zero unless LastBackup is incomplete.
 	IncompleteRuns int         `json:"incompleteRuns,omitempty"`
 	LastComplete   metav1.Time `json:"lastComplete,omitzero"`
+
+	// LastLongPause is when a backup last had the time to save a busy project at one instant.
+	LastLongPause metav1.Time `json:"lastLongPause,omitzero"`
 
 	Damaged int       `json:"damaged,omitempty"` // the number of stored backups that are known to be damaged
 	Check   PackCheck `json:"check,omitzero"`

@@ -13,6 +13,7 @@ type BackupGaps struct {
 	// The backup is incomplete if one of these lists is not empty.
 	MissingClaims []string `json:"missingClaims,omitempty"`
 	MissingImages []string `json:"missingImages,omitempty"`
+	MissingPaths  []string `json:"missingPaths,omitempty"`
 	// Reason is why the first of them is missing. Only administrators may see it.
 	Reason string `json:"reason,omitempty"`
 

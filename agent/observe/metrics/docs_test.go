@@ -61,8 +61,8 @@ var sections = []struct {
 	{"ResourceQuotas", "Served at `/metrics/cluster`. The names match kube-state-metrics. A Pod is counted once it is\nscheduled.", &quotaFamilies},
 	{"HorizontalPodAutoscalers", kubeStateMetrics, &autoscalerFamilies},
 	{"Mirrored volumes", "Served at `/metrics/cluster` for each claim with a [mirrored volume](storage.md#mirrored-volumes).\nThe counters restart with the primary.", &mirrorFamilies},
-	{"Volume backups", "Served at `/metrics/cluster` for claims that are\n[backed up to a bucket](backups.md#backups-to-a-bucket).", &backupFamilies},
-	{"Cluster backups", "Served at `/metrics/cluster` for each [backup schedule](backups.md#schedules).", &backupScheduleFamilies},
+	{"Volume backups", "Served at `/metrics/cluster` for claims that are\n[backed up to a bucket](volume-backups.md#backups-to-a-bucket).", &backupFamilies},
+	{"Cluster backups", "Served at `/metrics/cluster` for each [backup schedule](backup-destinations.md#schedules).", &backupScheduleFamilies},
 	{"Trials and updates", "Served at `/metrics/cluster` for each Compose project.", &projectFamilies},
 	{"Certificates", "Served at `/metrics/cluster` for each [certificate](ingress.md#certificates) that is in " +
 		"use. The issuer is `acme`, `local`, or `secret` for a certificate that you provide. The " +

@@ -22,10 +22,7 @@ import (
 func (b *Backups) ArchiveBlocks(
 	ctx context.Context, sources []*skeinv1.BackupSource, w blocks.Writer,
 ) (*skeinv1.SavedVolume, error) {
-	group, err := b.storeMirrored(ctx, sources, w)
-	if errors.Is(err, mirror.ErrNoSnapshot) {
-		group, err = b.storeLive(ctx, sources, w, err)
-	}
+	group, err := b.storeGroup(ctx, sources, memberWriters(w, len(sources)))
 	if err != nil {
 		return nil, fmt.Errorf("save volume %s: %w", sources[0].GetVolume(), err)
 	}
@@ -66,13 +63,21 @@ type storedGroup struct {
 	write func(i int, w blocks.Writer, about archive.About) (*archive.Result, error)
 }
 
+// storeGroup stores the blocks of sources[i] through writers[i]. All sources are from one point in time.
+func (b *Backups) storeGroup(ctx context.Context, sources []*skeinv1.BackupSource, writers []blocks.Writer) (*storedGroup, error) {
+	group, err := b.storeMirrored(ctx, sources, writers)
+	if errors.Is(err, mirror.ErrNoSnapshot) {
+		return b.storeLive(ctx, sources, writers, err)
+	}
+	return group, err
+}
+
 // storeMirrored stores the blocks of the files that have changed since the previous backup, from a
 // snapshot. It may return mirror.ErrNoSnapshot.
-func (b *Backups) storeMirrored(ctx context.Context, sources []*skeinv1.BackupSource, w blocks.Writer) (*storedGroup, error) {
+func (b *Backups) storeMirrored(ctx context.Context, sources []*skeinv1.BackupSource, writers []blocks.Writer) (*storedGroup, error) {
 	group := &storedGroup{damaged: make([]damage.Report, len(sources))}
 	stored := make([]*archive.Stored, len(sources))
 	caches := make([]*archive.Cache, len(sources))
-	writers := memberWriters(w, len(sources))
 
 	err := b.readMirrored(ctx, sources, func(snapshots []Snapshot) (err error) {
 		group.At = snapshots[0].At
@@ -110,10 +115,10 @@ func (b *Backups) storeMirrored(ctx context.Context, sources []*skeinv1.BackupSo
 
 // storeLive stores the blocks of all files while the Pods use them. cause is the error of
 // storeMirrored.
-func (b *Backups) storeLive(ctx context.Context, sources []*skeinv1.BackupSource, w blocks.Writer, cause error) (*storedGroup, error) {
+func (b *Backups) storeLive(ctx context.Context, sources []*skeinv1.BackupSource, writers []blocks.Writer, cause error) (*storedGroup, error) {
 	builders := make([]*archive.Builder, len(sources))
 	destinations := make([]replication.Destination, len(sources))
-	for i, writer := range memberWriters(w, len(sources)) {
+	for i, writer := range writers {
 		builders[i] = archive.NewBuilder(ctx, writer)
 		destinations[i] = builders[i]
 	}

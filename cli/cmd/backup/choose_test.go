@@ -1,7 +1,6 @@
 package backup
 
 import (
-	"context"
 	"crypto/sha256"
 	"encoding/json"
 	"flag"
@@ -21,6 +20,7 @@ import (
 	"github.com/skein-dev/skein/cli/internal/cmdutil"
 	"github.com/skein-dev/skein/cli/internal/encryption"
 	"github.com/skein-dev/skein/internal/backup/clusterbackup"
+	"github.com/skein-dev/skein/internal/backup/clusterbackup/fulltest"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
@@ -33,7 +33,7 @@ type storedBackup struct {
 	otherKey           bool
 }
 
-func (b storedBackup) export(_ context.Context, send func(*skeinv1.ExportClusterResponse) error) error {
+func (b storedBackup) export() []*skeinv1.ExportClusterResponse {
 	start := &skeinv1.ExportStart{ClusterId: b.cluster, RestoredFrom: b.restoredFrom}
 	if b.released {
 		start.ClusterId = "" // the contents of that release do not name the cluster
@@ -53,12 +53,7 @@ func (b storedBackup) export(_ context.Context, send func(*skeinv1.ExportCluster
 		addPart(skeinv1.ExportPartKind_EXPORT_PART_KIND_VOLUMES, &skeinv1.ExportPartEnd{Namespace: namespace, Claims: []string{name}})
 	}
 
-	for _, m := range append(messages, &skeinv1.ExportClusterResponse{Message: &skeinv1.ExportClusterResponse_Done{Done: true}}) {
-		if err := send(m); err != nil {
-			return err
-		}
-	}
-	return nil
+	return append(messages, &skeinv1.ExportClusterResponse{Message: &skeinv1.ExportClusterResponse_Done{Done: true}})
 }
 
 // storeBackups writes backups an hour apart, oldest first, and returns their IDs.
@@ -85,17 +80,25 @@ func storeBackups(t *testing.T, backups []storedBackup) (*backupLocation, encryp
 		}
 		key, err := clusterbackup.NewKey(func(w io.Writer) (io.WriteCloser, error) { return age.Encrypt(w, recipient) })
 		check(err)
-		opt := clusterbackup.Options{Key: key, Time: time.Date(2026, 12, 20, i, 0, 0, 0, time.UTC), Namespace: b.namespace}
-		record, _, err := clusterbackup.Create(t.Context(), location, b.export, opt)
+		id, err := fulltest.Backup{
+			Time: time.Date(2026, 12, 20, i, 0, 0, 0, time.UTC), Namespace: b.namespace,
+			Recipient: key.Recipient, EncryptedKey: key.Encrypted, Export: b.export(),
+		}.Write(t.Context(), location)
 		check(err)
-		ids = append(ids, record.ID)
+		ids = append(ids, id)
 
 		if b.released {
+			file := filepath.Join(dir, id, "backup.json")
+			data, err := os.ReadFile(file)
+			check(err)
+			var record clusterbackup.Record
+			check(json.Unmarshal(data, &record))
+
 			record.Cluster = b.cluster
 			record.Claims = nil
-			data, err := json.Marshal(record)
+			data, err = json.Marshal(record)
 			check(err)
-			check(os.WriteFile(filepath.Join(dir, record.ID, "backup.json"), data, 0o600))
+			check(os.WriteFile(file, data, 0o600))
 		}
 	}
 	return location, encryption.Keys{Parsed: []age.Identity{own}}, ids

@@ -1,20 +1,20 @@
 package backup
 
 import (
-	"context"
 	"errors"
 	"fmt"
 	"io"
+	"strings"
 
 	"github.com/urfave/cli/v2"
 
-	"github.com/skein-dev/skein/cli/internal/client"
 	"github.com/skein-dev/skein/cli/internal/clierr"
 	"github.com/skein-dev/skein/cli/internal/cmdutil"
 	"github.com/skein-dev/skein/cli/internal/encryption"
 	"github.com/skein-dev/skein/cli/internal/output"
 	"github.com/skein-dev/skein/cli/internal/textutil"
 	"github.com/skein-dev/skein/internal/backup/clusterbackup"
+	"github.com/skein-dev/skein/internal/backup/exclude"
 	"github.com/skein-dev/skein/internal/text/bytesize"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
@@ -24,46 +24,36 @@ const minBackupPassphrase = 12
 
 func backupCreateCommand(s *cmdutil.Session) *cli.Command {
 	return &cli.Command{
-		Name: "create", ArgsUsage: "DIRECTORY|s3://BUCKET/PREFIX", Usage: "back up objects, Secrets, volumes and pushed images",
-		UsageText: `skein backup create backups/ --incremental --passphrase-file backup.pass
-
-# Back up one namespace instead of the whole cluster
-skein backup create backups/ -n shop \
-  --incremental --passphrase-file backup.pass
-
-# Encrypt to an age public key
-skein backup create s3://bucket/skein --incremental --recipient age1…
+		Name: "create", ArgsUsage: "DESTINATION", Usage: "back up objects, Secrets, volumes, host paths and pushed images",
+		UsageText: `skein backup create /mnt/usb/skein --passphrase-file backup.pass
 
 # Back up every day
-skein backup create s3://bucket/skein --incremental \
-    --passphrase-file backup.pass --schedule @daily --keep 30d`,
-		Description: "If a volume or a pushed image cannot be read, the exit code is 1, and only an incremental " +
-			"backup saves the rest. It is also 1 if the backup has saved a file that is damaged on its volume.\n\n" +
+skein backup create /mnt/usb/skein --passphrase-file backup.pass \
+  --schedule @daily --keep 30d
+
+# Back up one namespace over SFTP, without its caches
+skein backup create sftp://ana@nas/backups -n shop \
+  --exclude cache --passphrase-file backup.pass
+
+# Back up to a bucket, and encrypt to an age public key
+skein backup create s3://bucket/skein --recipient age1…`,
+		Description: "DESTINATION is a directory, sftp://USER@HOST/PATH or s3://BUCKET/PREFIX. A backup stores only the " +
+			"data that the destination lacks.\n\n" +
+			"If some data cannot be read, the backup saves the rest, and the exit code is 1. It is also 1 if the " +
+			"backup has saved a file that is damaged on its volume.\n\n" +
 			"Requires the admin role. Only -n limits the backup to a namespace; the context's namespace " +
 			"does not. For a bucket, set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, and also " +
 			"AWS_ENDPOINT_URL unless the bucket is on Amazon S3. With --schedule, the cluster stores " +
 			"these credentials and creates the backups itself, starting immediately. When you replace a " +
 			"schedule, the flags that you omit keep their values.",
-		Flags: []cli.Flag{
+		Flags: append([]cli.Flag{
 			encryption.PassphraseFlag("to encrypt the backup with; keep a copy outside the cluster"),
 			&cli.StringSliceFlag{Name: "recipient", Usage: "encrypt the backup to the age public `KEY`; may be repeated"},
-			&cli.BoolFlag{Name: "incremental", Usage: "share unchanged data with the other incremental backups in the destination (recommended)"},
-			&cli.StringFlag{Name: "schedule", Usage: "back up to the bucket on a `CRON` schedule, in UTC unless it starts with TZ=ZONE"},
-			&cli.StringFlag{Name: "keep", Value: "30d", Usage: "with --schedule, keep every scheduled backup for `DURATION`"},
-			&cli.StringFlag{Name: "keep-hourly", Usage: "with --schedule and --incremental, also keep the first backup of each hour for `DURATION`"},
-			&cli.StringFlag{Name: "keep-daily", Usage: "with --schedule and --incremental, also keep the first backup of each day for `DURATION`"},
-			&cli.StringFlag{Name: "keep-monthly", Usage: "with --schedule and --incremental, also keep the first backup of each month for `DURATION`"},
-			&cli.IntFlag{Name: "keep-min", Value: clusterbackup.DefaultMinBackups, Usage: "with --schedule, keep the newest `N` complete backups at any age"},
-			&cli.IntFlag{Name: "check-percent", Usage: "with --schedule and --incremental, download and check `N` percent of the data each week; 0 disables the check (default: 10)"},
+			&cli.BoolFlag{Name: "incremental", Usage: "has no effect, because every backup is incremental", Hidden: true},
+			&cli.StringSliceFlag{Name: "exclude", KeepSpace: true, Usage: "leave out the files in host paths that match `PATTERN`, as in restic; may be repeated"},
 			&cli.BoolFlag{Name: "quiet", Aliases: []string{"q"}, Usage: "print only the backup's ID"},
-		},
-		Action: s.Action(func(s *cmdutil.Session, c *cli.Context) error {
-			err := createClusterBackup(s, c)
-			if err == nil && !c.Bool("incremental") && !c.Bool("quiet") {
-				fmt.Fprintln(s.Stderr, "hint: add --incremental to store only what has changed, and to save the other volumes while a node is down")
-			}
-			return err
-		}),
+		}, scheduleFlags()...),
+		Action: s.Action(createClusterBackup),
 	}
 }
 
@@ -97,6 +87,10 @@ func readBackupKeys(c *cli.Context) (*backupKeys, error) {
 }
 
 func createClusterBackup(s *cmdutil.Session, c *cli.Context) error {
+	if _, err := exclude.Parse(excludePatterns(c)); err != nil {
+		return clierr.Usage("", "--exclude: %v", err)
+	}
+
 	location, err := openBackupLocation(s, c)
 	switch {
 	case err != nil:
@@ -118,6 +112,10 @@ func createClusterBackup(s *cmdutil.Session, c *cli.Context) error {
 	if err != nil {
 		return err
 	}
+	if err := location.prepare(s, c); err != nil {
+		return err
+	}
+
 	opt := clusterbackup.Options{Time: s.Now(), Namespace: backupNamespace(s, c)}
 	bar := output.NewBar(output.NewProgress(s.Redraw, true, s.Columns), "saving", s.Now)
 	if s.ErrTTY && !c.Bool("quiet") {
@@ -158,32 +156,8 @@ func createClusterBackup(s *cmdutil.Session, c *cli.Context) error {
 	return reportMarks(c.Context, s, location, record, contents, missingHint(contents))
 }
 
-func writeBackup(s *cmdutil.Session, c *cli.Context, cluster *client.Cluster, store clusterbackup.Store, keys *backupKeys, opt clusterbackup.Options) (_ *clusterbackup.Record, _ *clusterbackup.Contents, err error) {
-	if c.Bool("incremental") {
-		return createIncremental(s, c, cluster, store, keys, opt)
-	}
-	if opt.Key, err = keys.newKey(); err != nil {
-		return nil, nil, err
-	}
-	return clusterbackup.Create(c.Context, store, export(cluster, opt.Namespace), opt)
-}
-
 func backupSize(r *clusterbackup.Record) string {
-	if r.Packs == nil {
-		return bytesize.BinaryWithUnit(r.Size())
-	}
 	return fmt.Sprintf("%s (%s added)", bytesize.BinaryWithUnit(r.Size()), bytesize.BinaryWithUnit(r.Added()))
-}
-
-func export(cluster *client.Cluster, namespace string) clusterbackup.Source {
-	return func(ctx context.Context, send func(*skeinv1.ExportClusterResponse) error) error {
-		stream, err := cluster.ExportCluster(ctx, &skeinv1.ExportClusterRequest{Namespace: namespace})
-		if err != nil {
-			return err
-		}
-		defer func() { _ = stream.Close() }() // the outcome is already known
-		return forward(stream.Receive, send)
-	}
 }
 
 func forward(receive func() (*skeinv1.ExportClusterResponse, error), send func(*skeinv1.ExportClusterResponse) error) error {
@@ -206,7 +180,13 @@ func backupSummary(contents *clusterbackup.Contents) string {
 	for _, p := range contents.Of(clusterbackup.Volumes) {
 		volumes += len(p.Claims)
 	}
-	return fmt.Sprintf("objects, %s, %s", pluralize(volumes, "volume"), pluralize(len(contents.Of(clusterbackup.Image)), "image"))
+
+	kinds := []string{"objects", pluralize(volumes, "volume")}
+	if paths := len(contents.Paths()); paths > 0 {
+		kinds = append(kinds, pluralize(paths, "host path"))
+	}
+	kinds = append(kinds, pluralize(len(contents.Of(clusterbackup.Image)), "image"))
+	return strings.Join(kinds, ", ")
 }
 
 func pluralize(n int, noun string) string {

@@ -38,7 +38,7 @@ func (k *backupKeys) incremental(ctx context.Context, cluster *client.Cluster) (
 	return inc, err
 }
 
-func createIncremental(s *cmdutil.Session, c *cli.Context, cluster *client.Cluster, store clusterbackup.Store, keys *backupKeys, opt clusterbackup.Options) (*clusterbackup.Record, *clusterbackup.Contents, error) {
+func writeBackup(s *cmdutil.Session, c *cli.Context, cluster *client.Cluster, store clusterbackup.Store, keys *backupKeys, opt clusterbackup.Options) (*clusterbackup.Record, *clusterbackup.Contents, error) {
 	inc, err := keys.incremental(c.Context, cluster)
 	if err != nil {
 		return nil, nil, err
@@ -56,7 +56,7 @@ func createIncremental(s *cmdutil.Session, c *cli.Context, cluster *client.Clust
 	if w.Fresh() {
 		s.Warn([]string{clusterbackup.FreshSetNotice})
 	}
-	record, contents, err := w.Export(exportBlocks(cluster, opt.Namespace))
+	record, contents, err := w.Export(exportBlocks(cluster, opt.Namespace, excludePatterns(c)))
 	if err != nil {
 		return nil, nil, err
 	}
@@ -67,7 +67,7 @@ func createIncremental(s *cmdutil.Session, c *cli.Context, cluster *client.Clust
 	return record, contents, nil
 }
 
-func exportBlocks(cluster *client.Cluster, namespace string) clusterbackup.BlockSource {
+func exportBlocks(cluster *client.Cluster, namespace string, exclude []string) clusterbackup.BlockSource {
 	const batch = 256 << 10 // bytes
 	return func(ctx context.Context, key *blocks.Key, known iter.Seq[blocks.ID], send func(*skeinv1.ExportClusterResponse) error) error {
 		ctx, cancel := context.WithCancel(ctx)
@@ -78,7 +78,9 @@ func exportBlocks(cluster *client.Cluster, namespace string) clusterbackup.Block
 		}
 		defer func() { _ = stream.Close() }() // the outcome is already known
 		// If a send fails, Receive returns the cause.
-		req := &skeinv1.ExportClusterBlocksRequest{Namespace: namespace, BlockKey: key[:], AllowIncomplete: true, AllowFrames: true}
+		req := &skeinv1.ExportClusterBlocksRequest{
+			Namespace: namespace, Exclude: exclude, BlockKey: key[:], AllowIncomplete: true, AllowFrames: true, AllowHostPaths: true,
+		}
 		req.Known = make([]byte, 0, batch)
 		for id := range known {
 			req.Known = append(req.Known, id[:]...)

@@ -38,18 +38,6 @@ func replacedSchedule(schedules []*skeinv1.BackupScheduleInfo, destination, name
 	return found
 }
 
-// inheritFlags applies a replaced schedule's --incremental and returns its --keep, unless those flags
-// are set.
-func inheritFlags(c *cli.Context, old *skeinv1.BackupScheduleInfo, keep time.Duration) (time.Duration, error) {
-	if !c.IsSet("keep") {
-		keep = time.Duration(old.GetKeepSeconds()) * time.Second
-	}
-	if old.GetIncremental() && !c.IsSet("incremental") {
-		return keep, c.Set("incremental", "true")
-	}
-	return keep, nil
-}
-
 // setCheckPercent adds --check-percent to a request.
 func setCheckPercent(c *cli.Context, req *skeinv1.PutBackupScheduleRequest) error {
 	percent := c.Int("check-percent")
@@ -102,8 +90,6 @@ func readTier(s *cmdutil.Session, c *cli.Context, name string, keep time.Duratio
 	case c.String(name) == "": // an unset variable in a script must not remove the tier
 		return nil, clierr.Usage("use 0 to remove the tier", "%s requires a duration", flag)
 	case d == 0:
-	case !c.Bool("incremental"):
-		return nil, clierr.Usage("", "%s requires --incremental", flag)
 	case d < time.Hour && strings.HasSuffix(c.String(name), "m"):
 		s.Warn([]string{fmt.Sprintf("%s %s keeps backups for less than an hour; m means minutes; for six months, use 180d", flag, c.String(name))})
 	case d <= keep:

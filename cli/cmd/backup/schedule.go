@@ -12,6 +12,7 @@ import (
 	"github.com/skein-dev/skein/cli/internal/clierr"
 	"github.com/skein-dev/skein/cli/internal/cmdutil"
 	"github.com/skein-dev/skein/cli/internal/textutil"
+	"github.com/skein-dev/skein/internal/backup/clusterbackup"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
@@ -35,6 +36,19 @@ func backupUnscheduleCommand(s *cmdutil.Session) *cli.Command {
 skein backup unschedule s3://bucket/skein -n shop  a namespace's schedule`,
 		Description: "Requires the admin role.",
 		Action:      s.Action(deleteBackupSchedule),
+	}
+}
+
+// scheduleFlags returns the flags of "backup create" that configure a schedule and its destination.
+func scheduleFlags() []cli.Flag {
+	return []cli.Flag{
+		&cli.StringFlag{Name: "schedule", Usage: "back up to the bucket on a `CRON` schedule, in UTC unless it starts with TZ=ZONE"},
+		&cli.StringFlag{Name: "keep", Value: "30d", Usage: "with --schedule, keep every scheduled backup for `DURATION`"},
+		&cli.StringFlag{Name: "keep-hourly", Usage: "with --schedule, also keep the first backup of each hour for `DURATION`"},
+		&cli.StringFlag{Name: "keep-daily", Usage: "with --schedule, also keep the first backup of each day for `DURATION`"},
+		&cli.StringFlag{Name: "keep-monthly", Usage: "with --schedule, also keep the first backup of each month for `DURATION`"},
+		&cli.IntFlag{Name: "keep-min", Value: clusterbackup.DefaultMinBackups, Usage: "with --schedule, keep the newest `N` complete backups at any age"},
+		&cli.IntFlag{Name: "check-percent", Usage: "with --schedule, download and check `N` percent of the data each week; 0 disables the check (default: 10)"},
 	}
 }
 
@@ -62,23 +76,18 @@ func scheduleClusterBackup(s *cmdutil.Session, c *cli.Context, location *backupL
 	if err != nil {
 		return err
 	}
-	if old := replacedSchedule(existing.GetSchedules(), location.name, backupNamespace(s, c)); old != nil {
-		if keep, err = inheritFlags(c, old, keep); err != nil {
-			return err
-		}
+	old := replacedSchedule(existing.GetSchedules(), location.name, backupNamespace(s, c))
+	if old != nil && !c.IsSet("keep") {
+		keep = time.Duration(old.GetKeepSeconds()) * time.Second
 	}
 	retention, err := readRetention(s, c, keep)
 	if err != nil {
 		return err
 	}
 
-	var fingerprint []byte
-	if c.Bool("incremental") {
-		inc, err := keys.incremental(c.Context, cluster)
-		if err != nil {
-			return err
-		}
-		fingerprint = inc.Fingerprint
+	inc, err := keys.incremental(c.Context, cluster)
+	if err != nil {
+		return err
 	}
 	key, err := keys.newKey()
 	if err != nil {
@@ -88,8 +97,8 @@ func scheduleClusterBackup(s *cmdutil.Session, c *cli.Context, location *backupL
 		Destination: location.name, Namespace: backupNamespace(s, c), Schedule: c.String("schedule"), KeepSeconds: int64(keep / time.Second),
 		Endpoint: bucket.Endpoint, Region: bucket.Region, AccessKey: bucket.AccessKey, SecretKey: bucket.SecretKey, SessionToken: bucket.SessionToken,
 		CaBundle: bucket.CABundle, AddressingStyle: bucket.AddressingStyle,
-		Recipient: key.Recipient, EncryptedKey: key.Encrypted, KeyFingerprint: fingerprint, KeepChosen: new(c.IsSet("keep")),
-		PassphraseFile: passphrasePath(c),
+		Recipient: key.Recipient, EncryptedKey: key.Encrypted, KeyFingerprint: inc.Fingerprint, KeepChosen: new(c.IsSet("keep")),
+		PassphraseFile: passphrasePath(c), Exclude: excludePatterns(c), ExcludeChosen: c.IsSet("exclude"),
 	}
 	if err := setCheckPercent(c, req); err != nil {
 		return err
@@ -111,6 +120,7 @@ func scheduleClusterBackup(s *cmdutil.Session, c *cli.Context, location *backupL
 	if out.GetReplaced() {
 		action = "replaced"
 	}
+	printHostPaths(s, c, cluster, info)
 	fmt.Fprintf(s.Text(), "backup schedule %s %s: %s to %s\n", textutil.Sanitize(info.GetName()), action, backupScope(info.GetNamespace()), textutil.Sanitize(info.GetDestination()))
 	fmt.Fprintln(s.Stderr, s.Qualify("the first backup starts now; run \"skein backup schedules\" to see the result"))
 	return nil

@@ -32,6 +32,9 @@ type backupLocation struct {
 	recordsOnly bool
 }
 
+// prepare makes the location ready for a backup that a user creates.
+func (location *backupLocation) prepare(*cmdutil.Session, *cli.Context) error { return nil }
+
 // listCommand returns the command that lists the backups.
 func (location *backupLocation) listCommand() string {
 	return "skein backup ls " + textutil.ShellQuote(location.name)

@@ -22,6 +22,7 @@ var readOnly = map[string]bool{
 
 	rpc.ClusterBackupServiceGetBackupSecretProcedure:     true,
 	rpc.ClusterBackupServiceListBackupSchedulesProcedure: true,
+	rpc.ClusterBackupServiceSurveyHostPathsProcedure:     true,
 
 	rpc.DockerProjectServiceListDockerProjectsProcedure: true,
 

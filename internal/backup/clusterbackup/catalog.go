@@ -74,8 +74,8 @@ type summary struct {
 	Owner      Owner     `json:"owner"`
 	Time       time.Time `json:"time"`
 	Namespace  string    `json:"namespace,omitempty"`
-	Claims     []string  `json:"claims,omitzero"`
-	Missing    []string  `json:"missing,omitempty"`
+	Claims     []string  `json:"claims,omitzero"`   // and host paths
+	Missing    []string  `json:"missing,omitempty"` // likewise
 	Incomplete bool      `json:"incomplete,omitempty"`
 	Set        string    `json:"set,omitempty"`
 	Packs      bitset    `json:"packs,omitempty"`   // indexes into catalog.packs
@@ -254,7 +254,8 @@ func summarize(ctx context.Context, store Store, b *Listed) (*summary, []packUse
 		return nil, nil, err
 	}
 	s := &summary{
-		ID: b.ID, Stamp: b.stamp(), Owner: r.owner(), Time: r.Time, Namespace: r.Namespace, Claims: r.Claims, Missing: r.Missing,
+		ID: b.ID, Stamp: b.stamp(), Owner: r.owner(), Time: r.Time, Namespace: r.Namespace,
+		Claims: append(slices.Clip(r.Claims), r.Paths...), Missing: slices.Concat(r.Missing, r.MissingPaths),
 		MissingImageHashes: r.MissingImageHashes, Incomplete: r.Incomplete(), Damaged: b.checkSizes() != nil || err != nil, Invalid: err != nil,
 		DamagedData: r.DamagedData,
 	}

@@ -9,7 +9,10 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"iter"
+	"math"
 	"os"
+	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
@@ -19,6 +22,8 @@ import (
 	"github.com/google/go-cmp/cmp"
 	"github.com/klauspost/compress/zstd"
 
+	"github.com/skein-dev/skein/internal/backup/blocks"
+	"github.com/skein-dev/skein/internal/backup/clusterbackup/fulltest"
 	"github.com/skein-dev/skein/internal/backup/s3bucket"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
@@ -62,9 +67,11 @@ func export(cluster, blob string) []*message {
 	)
 }
 
-func fakeSource(messages []*message, end error) Source {
-	return func(_ context.Context, send func(*message) error) error {
-		for _, m := range messages {
+// interruptedSource sends the first n messages of an export with a volume, and then returns end.
+func interruptedSource(n int, end error) BlockSource {
+	return func(_ context.Context, key *blocks.Key, known iter.Seq[blocks.ID], send func(*message) error) error {
+		messages, _ := blockMessages(key, known, buildTar("data/file", "rows"))
+		for _, m := range messages[:min(n, len(messages))] {
 			if err := send(m); err != nil {
 				return err
 			}
@@ -77,6 +84,7 @@ type fixture struct {
 	*testing.T
 	dir      Dir
 	identity *age.X25519Identity
+	key      Key
 	opt      Options
 }
 
@@ -91,17 +99,43 @@ func newFixture(t *testing.T) *fixture {
 	if err != nil {
 		t.Fatal(err)
 	}
-	f.opt = Options{Key: key, Time: time.Date(2026, 12, 20, 3, 0, 0, 0, time.UTC)}
+	f.key = key
+	f.opt = Options{Time: time.Date(2026, 12, 20, 3, 0, 0, 0, time.UTC)}
 	return f
 }
 
+// create writes a full backup.
 func (f *fixture) create(messages []*message) *Record {
 	f.Helper()
-	r, _, err := Create(f.Context(), f.dir, fakeSource(messages, nil), f.opt)
+	id, err := fulltest.Backup{
+		ID: newID(f.key, f.opt), Time: f.opt.Time, Namespace: f.opt.Namespace, Schedule: f.opt.Schedule,
+		Recipient: f.key.Recipient, EncryptedKey: f.key.Encrypted, Export: messages,
+	}.Write(f.Context(), f.dir)
+	if err != nil {
+		f.Fatal(err)
+	}
+
+	data, err := os.ReadFile(f.dir.path(id + "/" + recordFile))
+	if err != nil {
+		f.Fatal(err)
+	}
+	r, err := parseRecord(id, data)
 	if err != nil {
 		f.Fatal(err)
 	}
 	return r
+}
+
+// write writes a backup to a store.
+func (f *fixture) write(store Store, source BlockSource) error {
+	inc := &Incremental{Secret: []byte("the secret of cluster 1"), Fingerprint: []byte("passphrase"), NewKey: func() (Key, error) { return f.key, nil }}
+	opt := f.opt
+	opt.packSize = frameData
+	w, err := Begin(f.Context(), store, inc, opt)
+	if err == nil {
+		_, _, err = w.Export(source)
+	}
+	return err
 }
 
 // good returns the IDs of the backups that are listed without an error.
@@ -177,11 +211,11 @@ func (noRemove) Remove(context.Context, string) error { return nil }
 
 func TestInterruptedBackupIsNeverListed(t *testing.T) {
 	f := newFixture(t)
-	messages := export("c1", "layer")
+	messages, _ := blockMessages(&blocks.Key{}, slices.Values([]blocks.ID(nil)), buildTar("data/file", "rows"))
 	for n := range messages {
 		for _, end := range []error{nil, io.EOF} {
-			if _, _, err := Create(t.Context(), noRemove{f.dir}, fakeSource(messages[:n], end), f.opt); err == nil {
-				t.Fatalf("Create succeeded after %d messages and %v", n, end)
+			if err := f.write(noRemove{f.dir}, interruptedSource(n, end)); err == nil {
+				t.Fatalf("the backup succeeded after %d messages and %v", n, end)
 			}
 		}
 	}
@@ -209,11 +243,11 @@ func (c corrupting) Put(ctx context.Context, name string, r io.Reader, size int6
 
 func TestBackupIsReadBack(t *testing.T) {
 	f := newFixture(t)
-	for _, file := range []string{keyFile, "volumes-1.tar.zst.age", contentsFile, recordFile} {
-		if _, _, err := Create(t.Context(), corrupting{f.dir, file}, fakeSource(export("c1", "layer"), nil), f.opt); !isDamaged(err) {
+	for _, file := range []string{keyFile, "volumes-1.list.zst.age", contentsFile, recordFile} {
+		if err := f.write(corrupting{f.dir, file}, interruptedSource(math.MaxInt, nil)); !isDamaged(err) {
 			t.Errorf("store corrupts %s: %v, want a DamagedError", file, err)
 		}
-		if left, _ := os.ReadDir(string(f.dir)); len(left) > 0 {
+		if left, _ := filepath.Glob(f.dir.path("2026-*")); len(left) > 0 {
 			t.Errorf("the failed backup left %v", left)
 		}
 	}
@@ -323,7 +357,7 @@ func FuzzParseRecord(f *testing.F) {
 	const id = "2026-12-20T030000Z-0a1b2c"
 	sum := strings.Repeat("0", 64)
 	for _, name := range []string{"objects.json.age", "../../etc/passwd"} {
-		seed, _ := json.Marshal(Record{Format: format, ID: id, Files: []File{{keyFile, 1, sum}, {contentsFile, 1, sum}, {name, 1, sum}}})
+		seed, _ := json.Marshal(Record{Format: 1, ID: id, Files: []File{{keyFile, 1, sum}, {contentsFile, 1, sum}, {name, 1, sum}}})
 		f.Add(seed)
 	}
 	f.Fuzz(func(t *testing.T, data []byte) {

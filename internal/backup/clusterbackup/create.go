@@ -19,14 +19,10 @@ import (
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
-// A Source passes the messages of ClusterBackupService.ExportCluster to send, in order.
-type Source func(ctx context.Context, send func(*skeinv1.ExportClusterResponse) error) error
-
-// Options configure Create and Begin.
+// Options configure Begin.
 type Options struct {
-	Key       Key
 	Time      time.Time
-	Namespace string // the namespace that the Source exports; empty for the whole cluster
+	Namespace string // the namespace that is exported; empty for the whole cluster
 	Schedule  string // see Record
 	Cluster   string // see Record; an export sets it
 	// Labels describe the backup. They are not encrypted.
@@ -49,30 +45,16 @@ var (
 	errTruncated = errors.New("the export ended before all data was sent")
 )
 
-// Create writes a self-contained backup, reads it back, and then marks it as finished. If it fails,
-// it tries to remove the files that it wrote.
-func Create(ctx context.Context, store Store, source Source, opt Options) (*Record, *Contents, error) {
-	w, err := newWriter(store, opt)
-	if err != nil {
-		return nil, nil, err
-	}
-	if err := w.run(ctx, source); err != nil {
-		w.abort(ctx)
-		return nil, nil, err
-	}
-	return &w.record, &w.contents, nil
-}
-
-func newWriter(store Store, opt Options) (*writer, error) {
-	recipient, err := age.ParseX25519Recipient(opt.Key.Recipient)
+func newWriter(store Store, key Key, opt Options) (*writer, error) {
+	recipient, err := age.ParseX25519Recipient(key.Recipient)
 	if err != nil {
 		return nil, fmt.Errorf("parse the backup key: %w", err)
 	}
-	id := newID(opt)
+	id := newID(key, opt)
 	return &writer{
-		store: store, opt: opt, recipient: recipient, contents: Contents{ID: id, Namespace: opt.Namespace},
+		store: store, key: key, opt: opt, recipient: recipient, contents: Contents{ID: id, Namespace: opt.Namespace},
 		record: Record{
-			Format: format, ID: id, Time: opt.Time.UTC(), Cluster: opt.Cluster, Namespace: opt.Namespace, Schedule: opt.Schedule, Labels: opt.Labels,
+			Format: formatIncremental, ID: id, Time: opt.Time.UTC(), Cluster: opt.Cluster, Namespace: opt.Namespace, Schedule: opt.Schedule, Labels: opt.Labels,
 		},
 	}, nil
 }
@@ -80,25 +62,15 @@ func newWriter(store Store, opt Options) (*writer, error) {
 // A writer writes the directory of a backup.
 type writer struct {
 	store     Store
+	key       Key
 	opt       Options
 	recipient age.Recipient
 	record    Record
 	contents  Contents
 
 	started []string // names in the store that may exist
-	part    Part     // the part being written
-	upload  *upload  // the upload of part; nil between parts
-	done    bool     // the Source has sent everything
-}
-
-func (w *writer) run(ctx context.Context, source Source) error {
-	if err := source(ctx, func(m *skeinv1.ExportClusterResponse) error { return w.receive(ctx, m) }); err != nil {
-		return err
-	}
-	if !w.exported() {
-		return errTruncated
-	}
-	return w.finish(ctx)
+	upload  *upload  // of the objects, while they are being written
+	done    bool     // the export has sent everything
 }
 
 // exported reports whether a whole export was received.
@@ -137,9 +109,8 @@ func (w *writer) finish(ctx context.Context) error {
 	return copyFile(ctx, io.Discard, w.store, w.record.ID, f)
 }
 
+// receive handles a message of an export that has no blocks.
 func (w *writer) receive(ctx context.Context, m *skeinv1.ExportClusterResponse) error {
-	w.reportProgress(m.GetBytesRead(), m.GetBytesTotal())
-
 	switch m := m.GetMessage().(type) {
 	case *skeinv1.ExportClusterResponse_Start:
 		w.record.Cluster = m.Start.GetClusterId()
@@ -150,12 +121,8 @@ func (w *writer) receive(ctx context.Context, m *skeinv1.ExportClusterResponse) 
 				w.contents.RestoredFrom = append(w.contents.RestoredFrom, id)
 			}
 		}
-		return w.putKey(ctx)
 	case *skeinv1.ExportClusterResponse_Part:
-		if w.upload != nil || len(w.record.Files) == 0 {
-			return errOrder
-		}
-		return w.beginPart(ctx, m.Part)
+		return w.beginObjects(ctx, m.Part)
 	case *skeinv1.ExportClusterResponse_Chunk:
 		if w.upload == nil {
 			return errOrder
@@ -165,13 +132,20 @@ func (w *writer) receive(ctx context.Context, m *skeinv1.ExportClusterResponse) 
 		if w.upload == nil {
 			return errOrder
 		}
-		return w.endPart(m.PartEnd)
+		return w.endObjects(m.PartEnd)
 	case *skeinv1.ExportClusterResponse_Warning:
 		w.contents.Warnings = append(w.contents.Warnings, m.Warning)
 	case *skeinv1.ExportClusterResponse_PartAbort:
 		return errOrder // only a part that consists of blocks can be aborted
 	case *skeinv1.ExportClusterResponse_Missing:
 		return w.addMissing(m.Missing)
+	case *skeinv1.ExportClusterResponse_MissingPath:
+		w.contents.MissingPaths = append(w.contents.MissingPaths, unsavedPathOf(m.MissingPath))
+	case *skeinv1.ExportClusterResponse_OmittedPath:
+		w.contents.OmittedPaths = append(w.contents.OmittedPaths, unsavedPathOf(m.OmittedPath))
+	case *skeinv1.ExportClusterResponse_Instant:
+		pause := time.Duration(m.Instant.GetPauseMs()) * time.Millisecond
+		w.contents.Instants = append(w.contents.Instants, Instant{Namespace: m.Instant.GetNamespace(), Pause: pause, Split: m.Instant.GetSplit()})
 	case *skeinv1.ExportClusterResponse_Waiting:
 		if w.opt.Waiting != nil {
 			w.opt.Waiting(m.Waiting)
@@ -191,7 +165,7 @@ func (w *writer) reportProgress(read, total int64) {
 func (w *writer) addMissing(m *skeinv1.ExportMissing) error {
 	c := &w.contents
 	switch {
-	case w.upload != nil || w.record.Packs == nil:
+	case w.upload != nil:
 		return errOrder
 	case len(m.GetClaims()) > 0:
 		c.Missing = append(c.Missing, MissingData{Namespace: m.GetNamespace(), Claims: m.GetClaims(), Reason: m.GetReason(), Hint: m.GetHint()})
@@ -203,58 +177,41 @@ func (w *writer) addMissing(m *skeinv1.ExportMissing) error {
 	return nil
 }
 
-var partKinds = map[skeinv1.ExportPartKind]PartKind{
-	skeinv1.ExportPartKind_EXPORT_PART_KIND_OBJECTS: Objects,
-	skeinv1.ExportPartKind_EXPORT_PART_KIND_IMAGE:   Image,
-	skeinv1.ExportPartKind_EXPORT_PART_KIND_VOLUMES: Volumes,
-}
-
-func (w *writer) beginPart(ctx context.Context, p *skeinv1.ExportPart) (err error) {
-	w.part = Part{Kind: partKinds[p.GetKind()], Image: p.GetImage()}
-	switch w.part.Kind {
-	case Objects:
-		w.part.File = "objects.json.age"
-	case Image:
-		w.part.File = fmt.Sprintf("image-%d.tar.age", len(w.contents.Of(Image))+1)
-	case Volumes:
-		w.part.File = fmt.Sprintf("volumes-%d.tar.zst.age", len(w.contents.Of(Volumes))+1)
-	default:
+func (w *writer) beginObjects(ctx context.Context, p *skeinv1.ExportPart) (err error) {
+	if w.upload != nil {
+		return errOrder
+	}
+	if p.GetKind() != skeinv1.ExportPartKind_EXPORT_PART_KIND_OBJECTS {
 		return errors.New("the cluster exported an unknown kind of data; upgrade skein")
 	}
-	w.upload, err = w.startUpload(ctx, w.part.File, p.GetSizeHint())
+
+	w.upload, err = w.startUpload(ctx, objectsFile, p.GetSizeHint())
 	return err
 }
 
-func (w *writer) endPart(end *skeinv1.ExportPartEnd) error {
+func (w *writer) endObjects(end *skeinv1.ExportPartEnd) error {
 	sum := w.upload.plain.Sum(nil)
 	if !bytes.Equal(sum, end.GetSha256()) {
-		return fmt.Errorf("%s was damaged in transit", w.part.File)
+		return fmt.Errorf("%s was damaged in transit", objectsFile)
 	}
 	f, err := w.upload.finish()
 	w.upload = nil
 	if err != nil {
 		return err
 	}
-	w.part.Namespace = end.GetNamespace()
-	w.part.Claims = end.GetClaims()
-	w.part.Unfrozen = end.GetUnfrozen()
-	w.part.Damaged = damagedClaimsOf(end)
-	w.part.SHA256 = hex.EncodeToString(sum)
+
+	part := Part{Kind: Objects, File: objectsFile, SHA256: hex.EncodeToString(sum)}
 	w.record.Files = append(w.record.Files, f)
-	w.contents.Parts = append(w.contents.Parts, w.part)
+	w.contents.Parts = append(w.contents.Parts, part)
 	if w.opt.Stored != nil {
-		w.opt.Stored(w.part, f.Size)
+		w.opt.Stored(part, f.Size)
 	}
 	return nil
 }
 
-// putKey writes the key, unless it has been written. It is the first file, so that an unwritable
-// store fails the backup before any Pod is frozen.
+// putKey writes the key.
 func (w *writer) putKey(ctx context.Context) error {
-	if _, ok := w.record.file(keyFile); ok {
-		return nil
-	}
-	return w.add(ctx, keyFile, bytes.NewReader(w.opt.Key.Encrypted), int64(len(w.opt.Key.Encrypted)))
+	return w.add(ctx, keyFile, bytes.NewReader(w.key.Encrypted), int64(len(w.key.Encrypted)))
 }
 
 func (w *writer) addEncrypted(ctx context.Context, name string, data []byte) error {

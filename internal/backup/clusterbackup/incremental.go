@@ -25,7 +25,7 @@ const (
 	leaseDuration = 15 * time.Minute
 )
 
-// A Writer writes an incremental backup. It is not safe for concurrent use, and its use must end
+// A Writer writes a backup. It is not safe for concurrent use, and its use must end
 // with Commit or Abort.
 type Writer struct {
 	ctx       context.Context // a blocks.Sink has no parameter for it
@@ -42,7 +42,7 @@ type partList struct {
 	extents []extent
 }
 
-// Begin starts an incremental backup. It ignores opt.Key. ctx applies to the whole backup.
+// Begin starts a backup. ctx applies to the whole backup.
 func Begin(ctx context.Context, store Store, inc *Incremental, opt Options) (*Writer, error) {
 	l, err := scan(ctx, store)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -63,12 +63,10 @@ func Begin(ctx context.Context, store Store, inc *Incremental, opt Options) (*Wr
 			return nil, err
 		}
 	}
-	opt.Key = s.key
-	files, err := newWriter(store, opt)
+	files, err := newWriter(store, s.key, opt)
 	if err != nil {
 		return nil, err
 	}
-	files.record.Format = formatIncremental
 	files.record.Packs = &Packs{Set: s.name}
 	files.contents.BlockKey = s.blockKey[:]
 	w := &Writer{ctx: ctx, files: files, fresh: isNew && len(l.sets) > 0, stopLease: func() {}}
@@ -197,7 +195,7 @@ func (p *PartWriter) Append(id blocks.ID, size int) error {
 	return nil
 }
 
-// End adds the part to the backup. part has the kind Image or Volumes, and describes the data; End
+// End adds the part to the backup. part has any kind but Objects, and describes the data; End
 // sets its file, size and checksums.
 func (p *PartWriter) End(part Part) {
 	files := p.w.files

@@ -125,13 +125,18 @@ func (c *chain) begin(store Store) (*Writer, error) {
 
 // export finishes a backup. edit may change the messages.
 func (c *chain) export(w *Writer, edit func([]*message) []*message) (*Record, error) {
-	r, _, err := w.Export(func(ctx context.Context, key *blocks.Key, known iter.Seq[blocks.ID], send func(*message) error) error {
+	r, _, err := w.Export(func(_ context.Context, key *blocks.Key, known iter.Seq[blocks.ID], send func(*message) error) error {
 		var messages []*message
 		messages, c.sent = blockMessages(key, known, c.saved[w.files.record.ID])
 		if edit != nil {
 			messages = edit(messages)
 		}
-		return fakeSource(messages, nil)(ctx, send)
+		for _, m := range messages {
+			if err := send(m); err != nil {
+				return err
+			}
+		}
+		return nil
 	})
 	return r, err
 }
@@ -269,7 +274,7 @@ func TestIncrementalBackupRevealsNothing(t *testing.T) {
 		t.Fatal(err)
 	}
 	// The recipient would let a writer of the store forge a backup.
-	for _, secret := range []string{"hunter2", "ledger", "AGE-SECRET-KEY", w.files.opt.Key.Recipient, string(c.volume[:32]), string(id[:])} {
+	for _, secret := range []string{"hunter2", "ledger", "AGE-SECRET-KEY", w.files.key.Recipient, string(c.volume[:32]), string(id[:])} {
 		for name, f := range c.mem.files {
 			if bytes.Contains(f.data, []byte(secret)) {
 				t.Errorf("%s reveals %q", name, secret)

@@ -154,7 +154,7 @@ func (b *Backup) ReadAll(ctx context.Context, p Part) ([]byte, error) {
 // has the same form whether or not the backup is incremental.
 func (b *Backup) Read(ctx context.Context, p Part) (io.ReadCloser, error) {
 	r, err := b.read(ctx, p)
-	if err != nil || p.Blocks == "" || p.Kind != Volumes {
+	if err != nil || p.Blocks == "" || p.Kind == Image {
 		return r, err
 	}
 	return newCompressor(r), nil

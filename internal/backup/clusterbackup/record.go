@@ -8,23 +8,24 @@
 //	key.txt.age             the backup key, encrypted for the user's passphrase or recipients
 //	contents.json.age       the Contents
 //	objects.json.age        a Kubernetes List
-//	image-N.tar.age         an OCI image layout
-//	volumes-N.tar.zst.age   the claims of one consistency group
+//	packs.txt               the packs that the backup needs
+//	image-N.list.zst.age    the ranges of packs that make up an OCI image layout
+//	volumes-N.list.zst.age  the same for the claims of one consistency group
+//	path-N.list.zst.age     the same for a host path
+//	running                 exists while the backup is being written
 //
 // The backup key is an age identity, and all other files ending in .age are encrypted for it. A
 // passphrase therefore costs one scrypt run, however many files there are.
 //
-// An incremental backup stores its images and volumes as blocks, in packs that it shares with other
-// backups (see pack.go). Its directory has these files instead of the archives:
+// Data is stored as blocks, in packs that backups share (see pack.go). Releases up to 0.7.0 also wrote
+// full backups, which can still be read. They have no packs, and these files instead of the lists:
 //
-//	packs.txt               the packs that the backup needs
-//	image-N.list.zst.age    the ranges of packs that make up the tar file
-//	volumes-N.list.zst.age
-//	running                 exists while the backup is being written
+//	image-N.tar.age
+//	volumes-N.tar.zst.age
 //
 // A backup without a record is unfinished: it was interrupted or is still running, and cannot be
 // read. An incomplete backup is finished and can be restored, but lacks data that the cluster could
-// not read. Only incremental backups can be incomplete.
+// not read.
 package clusterbackup
 
 import (
@@ -43,17 +44,20 @@ const (
 	recordFile   = "backup.json"
 	keyFile      = "key.txt.age"
 	contentsFile = "contents.json.age"
+	objectsFile  = "objects.json.age"
 	packsFile    = "packs.txt"
 	runningFile  = "running"
 
 	idTime = "2006-01-02T150405Z" // the layout of the time in an ID
 
-	// format is the version of the layout. Readers refuse a newer one than formatIncomplete.
-	format            = 1
+	// These are the versions of the layout. Readers refuse a newer one than formatPaths. Format 1 is that
+	// of the full backups of releases up to 0.7.0.
 	formatIncremental = 2
 	// formatIncomplete has the layout of formatIncremental. Release 0.4.0 would otherwise restore
 	// such a backup as a complete one. It deletes no packs while a backup has an unknown format.
 	formatIncomplete = 3
+	// formatPaths has or lacks host paths, which release 0.7.0 would ignore. It may be incomplete.
+	formatPaths = 4
 
 	// maxMetadata bounds the record, the key and the contents, which are read into memory.
 	maxMetadata = 32 << 20
@@ -76,12 +80,12 @@ func TimeOf(id string) (time.Time, error) {
 // newID returns a backup ID. A suffix keeps backups that start in the same second from colliding.
 // The suffix is random for manual backups. All backups of one schedule have the same suffix, so
 // that Reclaim can recognize them.
-func newID(opt Options) string {
+func newID(key Key, opt Options) string {
 	now := opt.Time
 	var suffix [3]byte
 	_, _ = rand.Read(suffix[:]) // never fails
 	if opt.Schedule != "" {
-		sum := sha256.Sum256([]byte(opt.Schedule + "/" + opt.Key.Recipient))
+		sum := sha256.Sum256([]byte(opt.Schedule + "/" + key.Recipient))
 		suffix = [3]byte(sum[:3])
 	}
 	return fmt.Sprintf("%s-%x", now.UTC().Format(idTime), suffix)
@@ -122,10 +126,16 @@ type Record struct {
 	MissingImages int `json:"missingImages,omitempty"`
 	// MissingImageHashes identifies those images, so that retention can keep the last copy of each.
 	MissingImageHashes []string `json:"missingImageHashes,omitempty"`
+
+	// Paths and MissingPaths are like Claims and Missing, for host paths; see HashPath.
+	Paths        []string `json:"paths,omitempty"`
+	MissingPaths []string `json:"missingPaths,omitempty"`
+	// Split is the number of projects whose data is not from one instant.
+	Split int `json:"split,omitempty"`
 }
 
-// Incomplete reports whether the backup lacks the data of a claim, or a pushed image.
-func (r *Record) Incomplete() bool { return len(r.Missing) > 0 || r.MissingImages > 0 }
+// Incomplete reports whether the backup lacks the data of a claim, a host path or a pushed image.
+func (r *Record) Incomplete() bool { return len(r.Missing)+len(r.MissingPaths)+r.MissingImages > 0 }
 
 // Packs summarizes the packs that an incremental backup needs.
 type Packs struct {
@@ -180,8 +190,8 @@ func parseRecord(id string, data []byte) (*Record, error) {
 	if err := json.Unmarshal(data, &r); err != nil {
 		return nil, damaged(id, "%s is not valid JSON", recordFile)
 	}
-	if r.Format > formatIncomplete {
-		return nil, fmt.Errorf("backup %s has format %d, but this build supports only formats up to %d; %w", id, r.Format, formatIncomplete, errNewerFormat)
+	if r.Format > formatPaths {
+		return nil, fmt.Errorf("backup %s has format %d, but this build supports only formats up to %d; %w", id, r.Format, formatPaths, errNewerFormat)
 	}
 	required := []string{keyFile, contentsFile}
 	incremental := r.Format >= formatIncremental
@@ -225,10 +235,23 @@ type Contents struct {
 	HostPaths []string `json:"hostPaths,omitempty"`
 
 	MissingImages []MissingImage `json:"missingImages,omitempty"`
+	// MissingPaths could not be read, so the backup is incomplete. OmittedPaths are left out on purpose.
+	MissingPaths []UnsavedPath `json:"missingPaths,omitempty"`
+	OmittedPaths []UnsavedPath `json:"omittedPaths,omitempty"`
+	Instants     []Instant     `json:"instants,omitempty"`
+
 	// These fields authenticate those of the Record. Cluster is empty in a backup of release 0.4.0
 	// or earlier.
 	Cluster      string   `json:"cluster,omitempty"`
 	RestoredFrom []string `json:"restoredFrom,omitempty"`
+}
+
+// An Instant describes how the data of a project was read.
+type Instant struct {
+	Namespace string        `json:"namespace"`
+	Pause     time.Duration `json:"pause,omitempty"` // for how long its services were frozen
+	// Split, if not empty, is why its consistency groups were read at different times.
+	Split string `json:"split,omitempty"`
 }
 
 // MissingData describes a consistency group that could not be saved.
@@ -252,9 +275,10 @@ type PartKind string
 
 // The kinds of parts.
 const (
-	Objects PartKind = "objects"
-	Image   PartKind = "image"
-	Volumes PartKind = "volumes"
+	Objects  PartKind = "objects"
+	Image    PartKind = "image"
+	Volumes  PartKind = "volumes"
+	HostPath PartKind = "path"
 )
 
 // A Part is one of the data files in a cluster backup.
@@ -268,6 +292,7 @@ type Part struct {
 	Unfrozen  bool     `json:"unfrozen,omitempty"` // see Record
 
 	Damaged []DamagedClaim `json:"damaged,omitempty"`
+	Path    *SavedPath     `json:"path,omitempty"` // set for the kind HostPath
 
 	// These fields are set if the file is a list of ranges of packs.
 	Blocks string `json:"blocks,omitempty"` // SHA-256 of the encoded blocks.Refs
@@ -281,6 +306,8 @@ func (p Part) String() string {
 	switch p.Kind {
 	case Image:
 		return "image " + p.Image
+	case HostPath:
+		return p.Path.String()
 	case Volumes:
 		return "data of " + p.Namespace + "/" + strings.Join(p.Claims, ", "+p.Namespace+"/")
 	}

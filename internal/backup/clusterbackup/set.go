@@ -15,6 +15,7 @@ import (
 	"io/fs"
 	"maps"
 	"slices"
+	"time"
 
 	"github.com/skein-dev/skein/internal/backup/blocks"
 )
@@ -28,6 +29,14 @@ type Incremental struct {
 	Fingerprint []byte
 	// NewKey returns the backup key for a new set. It is not called if the set exists.
 	NewKey func() (Key, error)
+}
+
+// WeeklyFingerprint returns an Incremental.Fingerprint that changes each week, so that no backup needs a
+// pack that is more than a week older. That suits a bucket with a lifecycle rule or Object Lock.
+func WeeklyFingerprint(fingerprint []byte, now time.Time) []byte {
+	year, week := now.UTC().ISOWeek()
+	sum := sha256.Sum256(fmt.Appendf(nil, "%d-%d %x", year, week, fingerprint))
+	return sum[:]
 }
 
 // FreshSetNotice explains why a backup cannot use the packs that are in its destination.

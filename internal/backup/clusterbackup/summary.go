@@ -63,6 +63,11 @@ func (c *Contents) ClaimNames() (saved, missing, unfrozen []string) {
 	return sortedSet(saved), sortedSet(missing), sortedSet(unfrozen)
 }
 
+// SplitProjects returns the projects whose data is not from one instant.
+func (c *Contents) SplitProjects() []Instant {
+	return slices.DeleteFunc(slices.Clone(c.Instants), func(i Instant) bool { return i.Split == "" })
+}
+
 // checkClaimNames validates the names of the claims.
 func (c *Contents) checkClaimNames() error {
 	saved, missing, _ := c.ClaimNames()
@@ -105,13 +110,23 @@ func (r *Record) summarize(c *Contents) {
 	r.MissingImages = len(c.MissingImages)
 	r.MissingImageHashes = r.hashImages(c.MissingImages)
 	r.RestoredFrom = c.RestoredFrom
-	if r.Incomplete() {
+	r.Paths, r.MissingPaths = r.hashPaths(c)
+	r.Split = len(c.SplitProjects())
+
+	switch {
+	case len(r.Paths)+len(r.MissingPaths) > 0:
+		r.Format = formatPaths
+	case r.Incomplete():
 		r.Format = formatIncomplete
 	}
 }
 
 // matchesSummary reports whether the record repeats the contents correctly.
 func (c *Contents) matchesSummary(r *Record) bool {
+	if !c.describesPaths() {
+		return false
+	}
+
 	want := Record{Cluster: r.Cluster}
 	want.summarize(c)
 	if c.Cluster == "" && r.Claims == nil { // written by release 0.4.0 or earlier
@@ -120,6 +135,7 @@ func (c *Contents) matchesSummary(r *Record) bool {
 		return false
 	}
 	return slices.Equal(r.Claims, want.Claims) && slices.Equal(r.Missing, want.Missing) && slices.Equal(r.Unfrozen, want.Unfrozen) &&
+		slices.Equal(r.Paths, want.Paths) && slices.Equal(r.MissingPaths, want.MissingPaths) && r.Split == want.Split &&
 		r.MissingImages == want.MissingImages && slices.Equal(r.MissingImageHashes, want.MissingImageHashes) &&
 		slices.Equal(r.DamagedData, want.DamagedData) && slices.Equal(r.RestoredFrom, want.RestoredFrom) && c.checkClaimNames() == nil
 }
@@ -127,7 +143,7 @@ func (c *Contents) matchesSummary(r *Record) bool {
 // checkSummary validates the fields that describe the contents. Its errors complete a sentence that
 // starts with the name of the record's file.
 func (r *Record) checkSummary() error {
-	for _, claim := range slices.Concat(r.Claims, r.Missing) {
+	for _, claim := range slices.Concat(r.Claims, r.Missing, r.Paths, r.MissingPaths) {
 		if !claimHashPattern.MatchString(claim) {
 			return fmt.Errorf("has the invalid claim %.40q", claim)
 		}

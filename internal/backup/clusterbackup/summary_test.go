@@ -127,13 +127,8 @@ func TestSelfContainedBackupListsItsClaims(t *testing.T) {
 	messages[volumeStart(messages)+3].GetPartEnd().Unfrozen = true
 	r := f.create(messages)
 	want := r.HashClaims([]string{"shop/ledger", "shop/wal"})
-	if r.Format != format || !slices.Equal(r.Claims, want) || !slices.Equal(r.Unfrozen, want) {
-		t.Errorf("record = %+v, want format %d and the unfrozen claims %v", r, format, want)
-	}
-
-	_, _, err := Create(t.Context(), f.dir, fakeSource(beforeDone(lostClaims("data"))(messages), nil), f.opt)
-	if !errors.Is(err, errOrder) {
-		t.Errorf("Create() with missing data = %v, want errOrder", err)
+	if r.Format != 1 || !slices.Equal(r.Claims, want) || !slices.Equal(r.Unfrozen, want) {
+		t.Errorf("record = %+v, want format 1 and the unfrozen claims %v", r, want)
 	}
 }
 

@@ -89,7 +89,7 @@ func (b *Backup) Verify(ctx context.Context, p Part) error {
 		invalid = json.NewDecoder(r).Decode(&list)
 	case p.Kind == Image:
 		invalid = walkTar(r, checkBlob)
-	case p.Kind == Volumes && p.Blocks != "":
+	case p.Kind == HostPath, p.Kind == Volumes && p.Blocks != "":
 		invalid = walkTar(r, func(string, io.Reader) error { return nil })
 	case p.Kind == Volumes:
 		invalid = checkVolumeArchive(r)

@@ -28,6 +28,7 @@ const (
 	ExportPartKind_EXPORT_PART_KIND_OBJECTS     ExportPartKind = 1 // a Kubernetes List as JSON, with Secrets in plaintext
 	ExportPartKind_EXPORT_PART_KIND_IMAGE       ExportPartKind = 2 // an OCI image layout as a tar
 	ExportPartKind_EXPORT_PART_KIND_VOLUMES     ExportPartKind = 3 // a volume archive with the claims of one consistency group
+	ExportPartKind_EXPORT_PART_KIND_HOST_PATH   ExportPartKind = 4 // a volume archive with a file or directory of a node
 )
 
 // Enum value maps for ExportPartKind.
@@ -37,12 +38,14 @@ var (
 		1: "EXPORT_PART_KIND_OBJECTS",
 		2: "EXPORT_PART_KIND_IMAGE",
 		3: "EXPORT_PART_KIND_VOLUMES",
+		4: "EXPORT_PART_KIND_HOST_PATH",
 	}
 	ExportPartKind_value = map[string]int32{
 		"EXPORT_PART_KIND_UNSPECIFIED": 0,
 		"EXPORT_PART_KIND_OBJECTS":     1,
 		"EXPORT_PART_KIND_IMAGE":       2,
 		"EXPORT_PART_KIND_VOLUMES":     3,
+		"EXPORT_PART_KIND_HOST_PATH":   4,
 	}
 )
 
@@ -365,6 +368,110 @@ func (x *ExportClusterRequest) GetNamespace() string {
 	return ""
 }
 
+type SurveyHostPathsRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Namespace     string                 `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"` // empty means the whole cluster
+	Exclude       []string               `protobuf:"bytes,2,rep,name=exclude,proto3" json:"exclude,omitempty"`     // as in ExportClusterBlocksRequest
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SurveyHostPathsRequest) Reset() {
+	*x = SurveyHostPathsRequest{}
+	mi := &file_skein_v1_clusterbackup_proto_msgTypes[4]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SurveyHostPathsRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SurveyHostPathsRequest) ProtoMessage() {}
+
+func (x *SurveyHostPathsRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_skein_v1_clusterbackup_proto_msgTypes[4]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SurveyHostPathsRequest.ProtoReflect.Descriptor instead.
+func (*SurveyHostPathsRequest) Descriptor() ([]byte, []int) {
+	return file_skein_v1_clusterbackup_proto_rawDescGZIP(), []int{4}
+}
+
+func (x *SurveyHostPathsRequest) GetNamespace() string {
+	if x != nil {
+		return x.Namespace
+	}
+	return ""
+}
+
+func (x *SurveyHostPathsRequest) GetExclude() []string {
+	if x != nil {
+		return x.Exclude
+	}
+	return nil
+}
+
+type SurveyHostPathsResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Paths         []*SavedHostPath       `protobuf:"bytes,1,rep,name=paths,proto3" json:"paths,omitempty"`
+	Omitted       []*UnsavedHostPath     `protobuf:"bytes,2,rep,name=omitted,proto3" json:"omitted,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SurveyHostPathsResponse) Reset() {
+	*x = SurveyHostPathsResponse{}
+	mi := &file_skein_v1_clusterbackup_proto_msgTypes[5]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SurveyHostPathsResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SurveyHostPathsResponse) ProtoMessage() {}
+
+func (x *SurveyHostPathsResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_skein_v1_clusterbackup_proto_msgTypes[5]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SurveyHostPathsResponse.ProtoReflect.Descriptor instead.
+func (*SurveyHostPathsResponse) Descriptor() ([]byte, []int) {
+	return file_skein_v1_clusterbackup_proto_rawDescGZIP(), []int{5}
+}
+
+func (x *SurveyHostPathsResponse) GetPaths() []*SavedHostPath {
+	if x != nil {
+		return x.Paths
+	}
+	return nil
+}
+
+func (x *SurveyHostPathsResponse) GetOmitted() []*UnsavedHostPath {
+	if x != nil {
+		return x.Omitted
+	}
+	return nil
+}
+
 type GetBackupSecretRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	unknownFields protoimpl.UnknownFields
@@ -373,7 +480,7 @@ type GetBackupSecretRequest struct {
 
 func (x *GetBackupSecretRequest) Reset() {
 	*x = GetBackupSecretRequest{}
-	mi := &file_skein_v1_clusterbackup_proto_msgTypes[4]
+	mi := &file_skein_v1_clusterbackup_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -385,7 +492,7 @@ func (x *GetBackupSecretRequest) String() string {
 func (*GetBackupSecretRequest) ProtoMessage() {}
 
 func (x *GetBackupSecretRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_clusterbackup_proto_msgTypes[4]
+	mi := &file_skein_v1_clusterbackup_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -398,7 +505,7 @@ func (x *GetBackupSecretRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetBackupSecretRequest.ProtoReflect.Descriptor instead.
 func (*GetBackupSecretRequest) Descriptor() ([]byte, []int) {
-	return file_skein_v1_clusterbackup_proto_rawDescGZIP(), []int{4}
+	return file_skein_v1_clusterbackup_proto_rawDescGZIP(), []int{6}
 }
 
 type GetBackupSecretResponse struct {
@@ -410,7 +517,7 @@ type GetBackupSecretResponse struct {
 
 func (x *GetBackupSecretResponse) Reset() {
 	*x = GetBackupSecretResponse{}
-	mi := &file_skein_v1_clusterbackup_proto_msgTypes[5]
+	mi := &file_skein_v1_clusterbackup_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -422,7 +529,7 @@ func (x *GetBackupSecretResponse) String() string {
 func (*GetBackupSecretResponse) ProtoMessage() {}
 
 func (x *GetBackupSecretResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_clusterbackup_proto_msgTypes[5]
+	mi := &file_skein_v1_clusterbackup_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -435,7 +542,7 @@ func (x *GetBackupSecretResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetBackupSecretResponse.ProtoReflect.Descriptor instead.
 func (*GetBackupSecretResponse) Descriptor() ([]byte, []int) {
-	return file_skein_v1_clusterbackup_proto_rawDescGZIP(), []int{5}
+	return file_skein_v1_clusterbackup_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *GetBackupSecretResponse) GetSecret() []byte {
@@ -454,13 +561,17 @@ type ExportClusterBlocksRequest struct {
 	// other clients, the export fails if any data cannot be read.
 	AllowIncomplete bool `protobuf:"varint,30,opt,name=allow_incomplete,json=allowIncomplete,proto3" json:"allow_incomplete,omitempty"`
 	AllowFrames     bool `protobuf:"varint,31,opt,name=allow_frames,json=allowFrames,proto3" json:"allow_frames,omitempty"` // set in the first message by a client that handles ExportBlocks.frames
-	unknownFields   protoimpl.UnknownFields
-	sizeCache       protoimpl.SizeCache
+	// Set in the first message by a client that stores host paths, and handles blocks between parts. The
+	// export refuses other clients.
+	AllowHostPaths bool     `protobuf:"varint,32,opt,name=allow_host_paths,json=allowHostPaths,proto3" json:"allow_host_paths,omitempty"`
+	Exclude        []string `protobuf:"bytes,33,rep,name=exclude,proto3" json:"exclude,omitempty"` // set in the first message; the patterns of the host's files to leave out
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *ExportClusterBlocksRequest) Reset() {
 	*x = ExportClusterBlocksRequest{}
-	mi := &file_skein_v1_clusterbackup_proto_msgTypes[6]
+	mi := &file_skein_v1_clusterbackup_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -472,7 +583,7 @@ func (x *ExportClusterBlocksRequest) String() string {
 func (*ExportClusterBlocksRequest) ProtoMessage() {}
 
 func (x *ExportClusterBlocksRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_clusterbackup_proto_msgTypes[6]
+	mi := &file_skein_v1_clusterbackup_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -485,7 +596,7 @@ func (x *ExportClusterBlocksRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExportClusterBlocksRequest.ProtoReflect.Descriptor instead.
 func (*ExportClusterBlocksRequest) Descriptor() ([]byte, []int) {
-	return file_skein_v1_clusterbackup_proto_rawDescGZIP(), []int{6}
+	return file_skein_v1_clusterbackup_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *ExportClusterBlocksRequest) GetNamespace() string {
@@ -523,6 +634,20 @@ func (x *ExportClusterBlocksRequest) GetAllowFrames() bool {
 	return false
 }
 
+func (x *ExportClusterBlocksRequest) GetAllowHostPaths() bool {
+	if x != nil {
+		return x.AllowHostPaths
+	}
+	return false
+}
+
+func (x *ExportClusterBlocksRequest) GetExclude() []string {
+	if x != nil {
+		return x.Exclude
+	}
+	return nil
+}
+
 // The stream consists of start, then part, chunks or blocks, and part_end for each part, and finally
 // done.
 type ExportClusterResponse struct {
@@ -539,6 +664,9 @@ type ExportClusterResponse struct {
 	//	*ExportClusterResponse_PartAbort
 	//	*ExportClusterResponse_Missing
 	//	*ExportClusterResponse_Waiting
+	//	*ExportClusterResponse_MissingPath
+	//	*ExportClusterResponse_OmittedPath
+	//	*ExportClusterResponse_Instant
 	Message isExportClusterResponse_Message `protobuf_oneof:"message"`
 	// With a chunk of a volume archive, its progress as in SaveVolumeResponse.
 	BytesRead     int64 `protobuf:"varint,33,opt,name=bytes_read,json=bytesRead,proto3" json:"bytes_read,omitempty"`
@@ -549,7 +677,7 @@ type ExportClusterResponse struct {
 
 func (x *ExportClusterResponse) Reset() {
 	*x = ExportClusterResponse{}
-	mi := &file_skein_v1_clusterbackup_proto_msgTypes[7]
+	mi := &file_skein_v1_clusterbackup_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -561,7 +689,7 @@ func (x *ExportClusterResponse) String() string {
 func (*ExportClusterResponse) ProtoMessage() {}
 
 func (x *ExportClusterResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_clusterbackup_proto_msgTypes[7]
+	mi := &file_skein_v1_clusterbackup_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -574,7 +702,7 @@ func (x *ExportClusterResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExportClusterResponse.ProtoReflect.Descriptor instead.
 func (*ExportClusterResponse) Descriptor() ([]byte, []int) {
-	return file_skein_v1_clusterbackup_proto_rawDescGZIP(), []int{7}
+	return file_skein_v1_clusterbackup_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *ExportClusterResponse) GetMessage() isExportClusterResponse_Message {
@@ -674,6 +802,33 @@ func (x *ExportClusterResponse) GetWaiting() string {
 	return ""
 }
 
+func (x *ExportClusterResponse) GetMissingPath() *UnsavedHostPath {
+	if x != nil {
+		if x, ok := x.Message.(*ExportClusterResponse_MissingPath); ok {
+			return x.MissingPath
+		}
+	}
+	return nil
+}
+
+func (x *ExportClusterResponse) GetOmittedPath() *UnsavedHostPath {
+	if x != nil {
+		if x, ok := x.Message.(*ExportClusterResponse_OmittedPath); ok {
+			return x.OmittedPath
+		}
+	}
+	return nil
+}
+
+func (x *ExportClusterResponse) GetInstant() *ProjectInstant {
+	if x != nil {
+		if x, ok := x.Message.(*ExportClusterResponse_Instant); ok {
+			return x.Instant
+		}
+	}
+	return nil
+}
+
 func (x *ExportClusterResponse) GetBytesRead() int64 {
 	if x != nil {
 		return x.BytesRead
@@ -733,6 +888,18 @@ type ExportClusterResponse_Waiting struct {
 	Waiting string `protobuf:"bytes,32,opt,name=waiting,proto3,oneof"` // why the export is pausing
 }
 
+type ExportClusterResponse_MissingPath struct {
+	MissingPath *UnsavedHostPath `protobuf:"bytes,40,opt,name=missing_path,json=missingPath,proto3,oneof"` // it could not be read, so the backup is incomplete
+}
+
+type ExportClusterResponse_OmittedPath struct {
+	OmittedPath *UnsavedHostPath `protobuf:"bytes,41,opt,name=omitted_path,json=omittedPath,proto3,oneof"` // it is left out on purpose
+}
+
+type ExportClusterResponse_Instant struct {
+	Instant *ProjectInstant `protobuf:"bytes,42,opt,name=instant,proto3,oneof"` // sent after the parts of a project
+}
+
 func (*ExportClusterResponse_Start) isExportClusterResponse_Message() {}
 
 func (*ExportClusterResponse_Part) isExportClusterResponse_Message() {}
@@ -753,6 +920,73 @@ func (*ExportClusterResponse_Missing) isExportClusterResponse_Message() {}
 
 func (*ExportClusterResponse_Waiting) isExportClusterResponse_Message() {}
 
+func (*ExportClusterResponse_MissingPath) isExportClusterResponse_Message() {}
+
+func (*ExportClusterResponse_OmittedPath) isExportClusterResponse_Message() {}
+
+func (*ExportClusterResponse_Instant) isExportClusterResponse_Message() {}
+
+// ProjectInstant describes how the data of a project was read.
+type ProjectInstant struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Namespace     string                 `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"`
+	PauseMs       int64                  `protobuf:"varint,2,opt,name=pause_ms,json=pauseMs,proto3" json:"pause_ms,omitempty"` // for how long its services were frozen
+	Split         string                 `protobuf:"bytes,3,opt,name=split,proto3" json:"split,omitempty"`                     // if not empty, why its consistency groups were read at different times
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ProjectInstant) Reset() {
+	*x = ProjectInstant{}
+	mi := &file_skein_v1_clusterbackup_proto_msgTypes[10]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ProjectInstant) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ProjectInstant) ProtoMessage() {}
+
+func (x *ProjectInstant) ProtoReflect() protoreflect.Message {
+	mi := &file_skein_v1_clusterbackup_proto_msgTypes[10]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ProjectInstant.ProtoReflect.Descriptor instead.
+func (*ProjectInstant) Descriptor() ([]byte, []int) {
+	return file_skein_v1_clusterbackup_proto_rawDescGZIP(), []int{10}
+}
+
+func (x *ProjectInstant) GetNamespace() string {
+	if x != nil {
+		return x.Namespace
+	}
+	return ""
+}
+
+func (x *ProjectInstant) GetPauseMs() int64 {
+	if x != nil {
+		return x.PauseMs
+	}
+	return 0
+}
+
+func (x *ProjectInstant) GetSplit() string {
+	if x != nil {
+		return x.Split
+	}
+	return ""
+}
+
 // ExportMissing describes a consistency group or a pushed image that could not be exported.
 type ExportMissing struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -767,7 +1001,7 @@ type ExportMissing struct {
 
 func (x *ExportMissing) Reset() {
 	*x = ExportMissing{}
-	mi := &file_skein_v1_clusterbackup_proto_msgTypes[8]
+	mi := &file_skein_v1_clusterbackup_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -779,7 +1013,7 @@ func (x *ExportMissing) String() string {
 func (*ExportMissing) ProtoMessage() {}
 
 func (x *ExportMissing) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_clusterbackup_proto_msgTypes[8]
+	mi := &file_skein_v1_clusterbackup_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -792,7 +1026,7 @@ func (x *ExportMissing) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExportMissing.ProtoReflect.Descriptor instead.
 func (*ExportMissing) Descriptor() ([]byte, []int) {
-	return file_skein_v1_clusterbackup_proto_rawDescGZIP(), []int{8}
+	return file_skein_v1_clusterbackup_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *ExportMissing) GetNamespace() string {
@@ -847,7 +1081,7 @@ type ExportBlocks struct {
 
 func (x *ExportBlocks) Reset() {
 	*x = ExportBlocks{}
-	mi := &file_skein_v1_clusterbackup_proto_msgTypes[9]
+	mi := &file_skein_v1_clusterbackup_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -859,7 +1093,7 @@ func (x *ExportBlocks) String() string {
 func (*ExportBlocks) ProtoMessage() {}
 
 func (x *ExportBlocks) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_clusterbackup_proto_msgTypes[9]
+	mi := &file_skein_v1_clusterbackup_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -872,7 +1106,7 @@ func (x *ExportBlocks) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExportBlocks.ProtoReflect.Descriptor instead.
 func (*ExportBlocks) Descriptor() ([]byte, []int) {
-	return file_skein_v1_clusterbackup_proto_rawDescGZIP(), []int{9}
+	return file_skein_v1_clusterbackup_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *ExportBlocks) GetPut() []byte {
@@ -929,7 +1163,7 @@ type ExportStart struct {
 
 func (x *ExportStart) Reset() {
 	*x = ExportStart{}
-	mi := &file_skein_v1_clusterbackup_proto_msgTypes[10]
+	mi := &file_skein_v1_clusterbackup_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -941,7 +1175,7 @@ func (x *ExportStart) String() string {
 func (*ExportStart) ProtoMessage() {}
 
 func (x *ExportStart) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_clusterbackup_proto_msgTypes[10]
+	mi := &file_skein_v1_clusterbackup_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -954,7 +1188,7 @@ func (x *ExportStart) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExportStart.ProtoReflect.Descriptor instead.
 func (*ExportStart) Descriptor() ([]byte, []int) {
-	return file_skein_v1_clusterbackup_proto_rawDescGZIP(), []int{10}
+	return file_skein_v1_clusterbackup_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *ExportStart) GetClusterId() string {
@@ -996,7 +1230,7 @@ type ExportPart struct {
 
 func (x *ExportPart) Reset() {
 	*x = ExportPart{}
-	mi := &file_skein_v1_clusterbackup_proto_msgTypes[11]
+	mi := &file_skein_v1_clusterbackup_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1008,7 +1242,7 @@ func (x *ExportPart) String() string {
 func (*ExportPart) ProtoMessage() {}
 
 func (x *ExportPart) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_clusterbackup_proto_msgTypes[11]
+	mi := &file_skein_v1_clusterbackup_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1021,7 +1255,7 @@ func (x *ExportPart) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExportPart.ProtoReflect.Descriptor instead.
 func (*ExportPart) Descriptor() ([]byte, []int) {
-	return file_skein_v1_clusterbackup_proto_rawDescGZIP(), []int{11}
+	return file_skein_v1_clusterbackup_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *ExportPart) GetKind() ExportPartKind {
@@ -1052,13 +1286,14 @@ type ExportPartEnd struct {
 	Claims        []string               `protobuf:"bytes,3,rep,name=claims,proto3" json:"claims,omitempty"`       // claims in a volume archive, the main one first
 	Unfrozen      bool                   `protobuf:"varint,4,opt,name=unfrozen,proto3" json:"unfrozen,omitempty"`  // the files were read while their Pods could change them
 	Damaged       []*DamagedClaim        `protobuf:"bytes,5,rep,name=damaged,proto3" json:"damaged,omitempty"`
+	Path          *SavedHostPath         `protobuf:"bytes,6,opt,name=path,proto3" json:"path,omitempty"` // set for a host path
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *ExportPartEnd) Reset() {
 	*x = ExportPartEnd{}
-	mi := &file_skein_v1_clusterbackup_proto_msgTypes[12]
+	mi := &file_skein_v1_clusterbackup_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1070,7 +1305,7 @@ func (x *ExportPartEnd) String() string {
 func (*ExportPartEnd) ProtoMessage() {}
 
 func (x *ExportPartEnd) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_clusterbackup_proto_msgTypes[12]
+	mi := &file_skein_v1_clusterbackup_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1083,7 +1318,7 @@ func (x *ExportPartEnd) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExportPartEnd.ProtoReflect.Descriptor instead.
 func (*ExportPartEnd) Descriptor() ([]byte, []int) {
-	return file_skein_v1_clusterbackup_proto_rawDescGZIP(), []int{12}
+	return file_skein_v1_clusterbackup_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *ExportPartEnd) GetSha256() []byte {
@@ -1121,6 +1356,13 @@ func (x *ExportPartEnd) GetDamaged() []*DamagedClaim {
 	return nil
 }
 
+func (x *ExportPartEnd) GetPath() *SavedHostPath {
+	if x != nil {
+		return x.Path
+	}
+	return nil
+}
+
 type RestoreClusterRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Start         *RestoreClusterStart   `protobuf:"bytes,1,opt,name=start,proto3" json:"start,omitempty"` // set in the first message
@@ -1131,7 +1373,7 @@ type RestoreClusterRequest struct {
 
 func (x *RestoreClusterRequest) Reset() {
 	*x = RestoreClusterRequest{}
-	mi := &file_skein_v1_clusterbackup_proto_msgTypes[13]
+	mi := &file_skein_v1_clusterbackup_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1143,7 +1385,7 @@ func (x *RestoreClusterRequest) String() string {
 func (*RestoreClusterRequest) ProtoMessage() {}
 
 func (x *RestoreClusterRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_clusterbackup_proto_msgTypes[13]
+	mi := &file_skein_v1_clusterbackup_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1156,7 +1398,7 @@ func (x *RestoreClusterRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestoreClusterRequest.ProtoReflect.Descriptor instead.
 func (*RestoreClusterRequest) Descriptor() ([]byte, []int) {
-	return file_skein_v1_clusterbackup_proto_rawDescGZIP(), []int{13}
+	return file_skein_v1_clusterbackup_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *RestoreClusterRequest) GetStart() *RestoreClusterStart {
@@ -1192,15 +1434,16 @@ type RestoreClusterStart struct {
 	BackupNamespace string   `protobuf:"bytes,62,opt,name=backup_namespace,json=backupNamespace,proto3" json:"backup_namespace,omitempty"` // the namespace of the backup; empty if it has the whole cluster
 	// The claims whose data an incomplete backup lacks. Older agents would give them empty volumes, so
 	// the client must find reads_origin in the response to its plan.
-	Missing       []*RestoreGroup `protobuf:"bytes,63,rep,name=missing,proto3" json:"missing,omitempty"`
-	MissingImages []string        `protobuf:"bytes,64,rep,name=missing_images,json=missingImages,proto3" json:"missing_images,omitempty"` // references of the pushed images that it lacks
+	Missing       []*RestoreGroup     `protobuf:"bytes,63,rep,name=missing,proto3" json:"missing,omitempty"`
+	MissingImages []string            `protobuf:"bytes,64,rep,name=missing_images,json=missingImages,proto3" json:"missing_images,omitempty"` // references of the pushed images that it lacks
+	Hosts         *HostRestoreOptions `protobuf:"bytes,70,opt,name=hosts,proto3" json:"hosts,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *RestoreClusterStart) Reset() {
 	*x = RestoreClusterStart{}
-	mi := &file_skein_v1_clusterbackup_proto_msgTypes[14]
+	mi := &file_skein_v1_clusterbackup_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1212,7 +1455,7 @@ func (x *RestoreClusterStart) String() string {
 func (*RestoreClusterStart) ProtoMessage() {}
 
 func (x *RestoreClusterStart) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_clusterbackup_proto_msgTypes[14]
+	mi := &file_skein_v1_clusterbackup_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1225,7 +1468,7 @@ func (x *RestoreClusterStart) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestoreClusterStart.ProtoReflect.Descriptor instead.
 func (*RestoreClusterStart) Descriptor() ([]byte, []int) {
-	return file_skein_v1_clusterbackup_proto_rawDescGZIP(), []int{14}
+	return file_skein_v1_clusterbackup_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *RestoreClusterStart) GetPhase() RestorePhase {
@@ -1326,6 +1569,13 @@ func (x *RestoreClusterStart) GetMissingImages() []string {
 	return nil
 }
 
+func (x *RestoreClusterStart) GetHosts() *HostRestoreOptions {
+	if x != nil {
+		return x.Hosts
+	}
+	return nil
+}
+
 // RestoreGroup lists the claims in one volume archive.
 type RestoreGroup struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -1338,7 +1588,7 @@ type RestoreGroup struct {
 
 func (x *RestoreGroup) Reset() {
 	*x = RestoreGroup{}
-	mi := &file_skein_v1_clusterbackup_proto_msgTypes[15]
+	mi := &file_skein_v1_clusterbackup_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1350,7 +1600,7 @@ func (x *RestoreGroup) String() string {
 func (*RestoreGroup) ProtoMessage() {}
 
 func (x *RestoreGroup) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_clusterbackup_proto_msgTypes[15]
+	mi := &file_skein_v1_clusterbackup_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1363,7 +1613,7 @@ func (x *RestoreGroup) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestoreGroup.ProtoReflect.Descriptor instead.
 func (*RestoreGroup) Descriptor() ([]byte, []int) {
-	return file_skein_v1_clusterbackup_proto_rawDescGZIP(), []int{15}
+	return file_skein_v1_clusterbackup_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *RestoreGroup) GetNamespace() string {
@@ -1414,13 +1664,14 @@ type RestoreClusterResponse struct {
 	CanStage        bool              `protobuf:"varint,66,opt,name=can_stage,json=canStage,proto3" json:"can_stage,omitempty"`                                                                          // for a plan, every node supports StagedRestoreService
 	ChangesClasses  bool              `protobuf:"varint,67,opt,name=changes_classes,json=changesClasses,proto3" json:"changes_classes,omitempty"`                                                        // for a plan, the restore creates or changes a StorageClass
 	MovedPaths      []*MovedPath      `protobuf:"bytes,68,rep,name=moved_paths,json=movedPaths,proto3" json:"moved_paths,omitempty"`                                                                     // each also has a warning
+	Hosts           *HostRestorePlan  `protobuf:"bytes,70,opt,name=hosts,proto3" json:"hosts,omitempty"`
 	unknownFields   protoimpl.UnknownFields
 	sizeCache       protoimpl.SizeCache
 }
 
 func (x *RestoreClusterResponse) Reset() {
 	*x = RestoreClusterResponse{}
-	mi := &file_skein_v1_clusterbackup_proto_msgTypes[16]
+	mi := &file_skein_v1_clusterbackup_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1432,7 +1683,7 @@ func (x *RestoreClusterResponse) String() string {
 func (*RestoreClusterResponse) ProtoMessage() {}
 
 func (x *RestoreClusterResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_clusterbackup_proto_msgTypes[16]
+	mi := &file_skein_v1_clusterbackup_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1445,7 +1696,7 @@ func (x *RestoreClusterResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestoreClusterResponse.ProtoReflect.Descriptor instead.
 func (*RestoreClusterResponse) Descriptor() ([]byte, []int) {
-	return file_skein_v1_clusterbackup_proto_rawDescGZIP(), []int{16}
+	return file_skein_v1_clusterbackup_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *RestoreClusterResponse) GetApplied() []*Applied {
@@ -1609,6 +1860,13 @@ func (x *RestoreClusterResponse) GetMovedPaths() []*MovedPath {
 	return nil
 }
 
+func (x *RestoreClusterResponse) GetHosts() *HostRestorePlan {
+	if x != nil {
+		return x.Hosts
+	}
+	return nil
+}
+
 // MovedPath is a converted path of a backup that its project now stores elsewhere. The restored claim
 // does not reach the project's services.
 type MovedPath struct {
@@ -1622,7 +1880,7 @@ type MovedPath struct {
 
 func (x *MovedPath) Reset() {
 	*x = MovedPath{}
-	mi := &file_skein_v1_clusterbackup_proto_msgTypes[17]
+	mi := &file_skein_v1_clusterbackup_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1634,7 +1892,7 @@ func (x *MovedPath) String() string {
 func (*MovedPath) ProtoMessage() {}
 
 func (x *MovedPath) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_clusterbackup_proto_msgTypes[17]
+	mi := &file_skein_v1_clusterbackup_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1647,7 +1905,7 @@ func (x *MovedPath) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MovedPath.ProtoReflect.Descriptor instead.
 func (*MovedPath) Descriptor() ([]byte, []int) {
-	return file_skein_v1_clusterbackup_proto_rawDescGZIP(), []int{17}
+	return file_skein_v1_clusterbackup_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *MovedPath) GetNamespace() string {
@@ -1683,7 +1941,7 @@ type ClaimUser struct {
 
 func (x *ClaimUser) Reset() {
 	*x = ClaimUser{}
-	mi := &file_skein_v1_clusterbackup_proto_msgTypes[18]
+	mi := &file_skein_v1_clusterbackup_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1695,7 +1953,7 @@ func (x *ClaimUser) String() string {
 func (*ClaimUser) ProtoMessage() {}
 
 func (x *ClaimUser) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_clusterbackup_proto_msgTypes[18]
+	mi := &file_skein_v1_clusterbackup_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1708,7 +1966,7 @@ func (x *ClaimUser) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClaimUser.ProtoReflect.Descriptor instead.
 func (*ClaimUser) Descriptor() ([]byte, []int) {
-	return file_skein_v1_clusterbackup_proto_rawDescGZIP(), []int{18}
+	return file_skein_v1_clusterbackup_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *ClaimUser) GetObject() *ObjectRef {
@@ -1743,7 +2001,7 @@ type UnschedulableWorkload struct {
 
 func (x *UnschedulableWorkload) Reset() {
 	*x = UnschedulableWorkload{}
-	mi := &file_skein_v1_clusterbackup_proto_msgTypes[19]
+	mi := &file_skein_v1_clusterbackup_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1755,7 +2013,7 @@ func (x *UnschedulableWorkload) String() string {
 func (*UnschedulableWorkload) ProtoMessage() {}
 
 func (x *UnschedulableWorkload) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_clusterbackup_proto_msgTypes[19]
+	mi := &file_skein_v1_clusterbackup_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1768,7 +2026,7 @@ func (x *UnschedulableWorkload) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UnschedulableWorkload.ProtoReflect.Descriptor instead.
 func (*UnschedulableWorkload) Descriptor() ([]byte, []int) {
-	return file_skein_v1_clusterbackup_proto_rawDescGZIP(), []int{19}
+	return file_skein_v1_clusterbackup_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *UnschedulableWorkload) GetObject() *ObjectRef {
@@ -1819,15 +2077,18 @@ type PutBackupScheduleRequest struct {
 	// keeps its period. If absent, the period can only grow.
 	KeepChosen *bool `protobuf:"varint,80,opt,name=keep_chosen,json=keepChosen,proto3,oneof" json:"keep_chosen,omitempty"`
 	// The share of the packs that the weekly check reads; 0 disables it. If absent, the setting is kept.
-	CheckPercent   *int32 `protobuf:"varint,81,opt,name=check_percent,json=checkPercent,proto3,oneof" json:"check_percent,omitempty"`
-	PassphraseFile string `protobuf:"bytes,90,opt,name=passphrase_file,json=passphraseFile,proto3" json:"passphrase_file,omitempty"` // as in RecordClusterBackupRequest
+	CheckPercent   *int32          `protobuf:"varint,81,opt,name=check_percent,json=checkPercent,proto3,oneof" json:"check_percent,omitempty"`
+	PassphraseFile string          `protobuf:"bytes,90,opt,name=passphrase_file,json=passphraseFile,proto3" json:"passphrase_file,omitempty"` // as in RecordClusterBackupRequest
+	Target         *ScheduleTarget `protobuf:"bytes,100,opt,name=target,proto3" json:"target,omitempty"`
+	Exclude        []string        `protobuf:"bytes,101,rep,name=exclude,proto3" json:"exclude,omitempty"`                                   // as in ExportClusterBlocksRequest
+	ExcludeChosen  bool            `protobuf:"varint,102,opt,name=exclude_chosen,json=excludeChosen,proto3" json:"exclude_chosen,omitempty"` // if false, a replaced schedule keeps its patterns
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
 }
 
 func (x *PutBackupScheduleRequest) Reset() {
 	*x = PutBackupScheduleRequest{}
-	mi := &file_skein_v1_clusterbackup_proto_msgTypes[20]
+	mi := &file_skein_v1_clusterbackup_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1839,7 +2100,7 @@ func (x *PutBackupScheduleRequest) String() string {
 func (*PutBackupScheduleRequest) ProtoMessage() {}
 
 func (x *PutBackupScheduleRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_clusterbackup_proto_msgTypes[20]
+	mi := &file_skein_v1_clusterbackup_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1852,7 +2113,7 @@ func (x *PutBackupScheduleRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PutBackupScheduleRequest.ProtoReflect.Descriptor instead.
 func (*PutBackupScheduleRequest) Descriptor() ([]byte, []int) {
-	return file_skein_v1_clusterbackup_proto_rawDescGZIP(), []int{20}
+	return file_skein_v1_clusterbackup_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *PutBackupScheduleRequest) GetDestination() string {
@@ -1981,6 +2242,27 @@ func (x *PutBackupScheduleRequest) GetPassphraseFile() string {
 	return ""
 }
 
+func (x *PutBackupScheduleRequest) GetTarget() *ScheduleTarget {
+	if x != nil {
+		return x.Target
+	}
+	return nil
+}
+
+func (x *PutBackupScheduleRequest) GetExclude() []string {
+	if x != nil {
+		return x.Exclude
+	}
+	return nil
+}
+
+func (x *PutBackupScheduleRequest) GetExcludeChosen() bool {
+	if x != nil {
+		return x.ExcludeChosen
+	}
+	return false
+}
+
 // BackupRetention selects the backups that a schedule keeps. A backup is kept if any field keeps it.
 // If a request omits an optional field, the value of the replaced schedule stays in effect.
 type BackupRetention struct {
@@ -1997,7 +2279,7 @@ type BackupRetention struct {
 
 func (x *BackupRetention) Reset() {
 	*x = BackupRetention{}
-	mi := &file_skein_v1_clusterbackup_proto_msgTypes[21]
+	mi := &file_skein_v1_clusterbackup_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2009,7 +2291,7 @@ func (x *BackupRetention) String() string {
 func (*BackupRetention) ProtoMessage() {}
 
 func (x *BackupRetention) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_clusterbackup_proto_msgTypes[21]
+	mi := &file_skein_v1_clusterbackup_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2022,7 +2304,7 @@ func (x *BackupRetention) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupRetention.ProtoReflect.Descriptor instead.
 func (*BackupRetention) Descriptor() ([]byte, []int) {
-	return file_skein_v1_clusterbackup_proto_rawDescGZIP(), []int{21}
+	return file_skein_v1_clusterbackup_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *BackupRetention) GetKeepSeconds() int64 {
@@ -2071,7 +2353,7 @@ type PutBackupScheduleResponse struct {
 
 func (x *PutBackupScheduleResponse) Reset() {
 	*x = PutBackupScheduleResponse{}
-	mi := &file_skein_v1_clusterbackup_proto_msgTypes[22]
+	mi := &file_skein_v1_clusterbackup_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2083,7 +2365,7 @@ func (x *PutBackupScheduleResponse) String() string {
 func (*PutBackupScheduleResponse) ProtoMessage() {}
 
 func (x *PutBackupScheduleResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_clusterbackup_proto_msgTypes[22]
+	mi := &file_skein_v1_clusterbackup_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2096,7 +2378,7 @@ func (x *PutBackupScheduleResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PutBackupScheduleResponse.ProtoReflect.Descriptor instead.
 func (*PutBackupScheduleResponse) Descriptor() ([]byte, []int) {
-	return file_skein_v1_clusterbackup_proto_rawDescGZIP(), []int{22}
+	return file_skein_v1_clusterbackup_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *PutBackupScheduleResponse) GetSchedule() *BackupScheduleInfo {
@@ -2128,7 +2410,7 @@ type ListBackupSchedulesRequest struct {
 
 func (x *ListBackupSchedulesRequest) Reset() {
 	*x = ListBackupSchedulesRequest{}
-	mi := &file_skein_v1_clusterbackup_proto_msgTypes[23]
+	mi := &file_skein_v1_clusterbackup_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2140,7 +2422,7 @@ func (x *ListBackupSchedulesRequest) String() string {
 func (*ListBackupSchedulesRequest) ProtoMessage() {}
 
 func (x *ListBackupSchedulesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_clusterbackup_proto_msgTypes[23]
+	mi := &file_skein_v1_clusterbackup_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2153,7 +2435,7 @@ func (x *ListBackupSchedulesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListBackupSchedulesRequest.ProtoReflect.Descriptor instead.
 func (*ListBackupSchedulesRequest) Descriptor() ([]byte, []int) {
-	return file_skein_v1_clusterbackup_proto_rawDescGZIP(), []int{23}
+	return file_skein_v1_clusterbackup_proto_rawDescGZIP(), []int{26}
 }
 
 type ListBackupSchedulesResponse struct {
@@ -2169,7 +2451,7 @@ type ListBackupSchedulesResponse struct {
 
 func (x *ListBackupSchedulesResponse) Reset() {
 	*x = ListBackupSchedulesResponse{}
-	mi := &file_skein_v1_clusterbackup_proto_msgTypes[24]
+	mi := &file_skein_v1_clusterbackup_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2181,7 +2463,7 @@ func (x *ListBackupSchedulesResponse) String() string {
 func (*ListBackupSchedulesResponse) ProtoMessage() {}
 
 func (x *ListBackupSchedulesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_clusterbackup_proto_msgTypes[24]
+	mi := &file_skein_v1_clusterbackup_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2194,7 +2476,7 @@ func (x *ListBackupSchedulesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListBackupSchedulesResponse.ProtoReflect.Descriptor instead.
 func (*ListBackupSchedulesResponse) Descriptor() ([]byte, []int) {
-	return file_skein_v1_clusterbackup_proto_rawDescGZIP(), []int{24}
+	return file_skein_v1_clusterbackup_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *ListBackupSchedulesResponse) GetSchedules() []*BackupScheduleInfo {
@@ -2244,24 +2526,27 @@ type BackupScheduleInfo struct {
 	// that older clients report a failure.
 	Incomplete bool `protobuf:"varint,41,opt,name=incomplete,proto3" json:"incomplete,omitempty"`
 	// These fields describe last_backup. Claims have the form NAMESPACE/NAME.
-	MissingClaims    []string `protobuf:"bytes,42,rep,name=missing_claims,json=missingClaims,proto3" json:"missing_claims,omitempty"`
-	MissingImages    []string `protobuf:"bytes,43,rep,name=missing_images,json=missingImages,proto3" json:"missing_images,omitempty"`
-	UnfrozenClaims   []string `protobuf:"bytes,44,rep,name=unfrozen_claims,json=unfrozenClaims,proto3" json:"unfrozen_claims,omitempty"` // read while their Pods could change them
-	HostPaths        []string `protobuf:"bytes,45,rep,name=host_paths,json=hostPaths,proto3" json:"host_paths,omitempty"`                // directories on hosts that Pods write to, and that are not saved
-	Notes            []string `protobuf:"bytes,46,rep,name=notes,proto3" json:"notes,omitempty"`                                         // sentences about unfrozen_claims and host_paths
-	VerifiedBackup   string   `protobuf:"bytes,47,opt,name=verified_backup,json=verifiedBackup,proto3" json:"verified_backup,omitempty"` // ID of the backup that a user last decrypted and checked
-	VerifiedUnix     int64    `protobuf:"varint,48,opt,name=verified_unix,json=verifiedUnix,proto3" json:"verified_unix,omitempty"`
-	PacksCheckedUnix int64    `protobuf:"varint,49,opt,name=packs_checked_unix,json=packsCheckedUnix,proto3" json:"packs_checked_unix,omitempty"` // when the leader last finished checking the packs
-	CheckError       string   `protobuf:"bytes,50,opt,name=check_error,json=checkError,proto3" json:"check_error,omitempty"`                      // why the running check cannot continue
-	DamagedBackups   int64    `protobuf:"varint,51,opt,name=damaged_backups,json=damagedBackups,proto3" json:"damaged_backups,omitempty"`         // the number of stored backups that are known to be damaged
-	CheckPercent     *int32   `protobuf:"varint,80,opt,name=check_percent,json=checkPercent,proto3,oneof" json:"check_percent,omitempty"`         // the share of the packs that the weekly check reads
+	MissingClaims    []string            `protobuf:"bytes,42,rep,name=missing_claims,json=missingClaims,proto3" json:"missing_claims,omitempty"`
+	MissingImages    []string            `protobuf:"bytes,43,rep,name=missing_images,json=missingImages,proto3" json:"missing_images,omitempty"`
+	UnfrozenClaims   []string            `protobuf:"bytes,44,rep,name=unfrozen_claims,json=unfrozenClaims,proto3" json:"unfrozen_claims,omitempty"` // read while their Pods could change them
+	HostPaths        []string            `protobuf:"bytes,45,rep,name=host_paths,json=hostPaths,proto3" json:"host_paths,omitempty"`                // directories on hosts that Pods write to, and that are not saved
+	Notes            []string            `protobuf:"bytes,46,rep,name=notes,proto3" json:"notes,omitempty"`                                         // sentences about unfrozen_claims and host_paths
+	VerifiedBackup   string              `protobuf:"bytes,47,opt,name=verified_backup,json=verifiedBackup,proto3" json:"verified_backup,omitempty"` // ID of the backup that a user last decrypted and checked
+	VerifiedUnix     int64               `protobuf:"varint,48,opt,name=verified_unix,json=verifiedUnix,proto3" json:"verified_unix,omitempty"`
+	PacksCheckedUnix int64               `protobuf:"varint,49,opt,name=packs_checked_unix,json=packsCheckedUnix,proto3" json:"packs_checked_unix,omitempty"` // when the leader last finished checking the packs
+	CheckError       string              `protobuf:"bytes,50,opt,name=check_error,json=checkError,proto3" json:"check_error,omitempty"`                      // why the running check cannot continue
+	DamagedBackups   int64               `protobuf:"varint,51,opt,name=damaged_backups,json=damagedBackups,proto3" json:"damaged_backups,omitempty"`         // the number of stored backups that are known to be damaged
+	CheckPercent     *int32              `protobuf:"varint,80,opt,name=check_percent,json=checkPercent,proto3,oneof" json:"check_percent,omitempty"`         // the share of the packs that the weekly check reads
+	Target           *ScheduleTargetInfo `protobuf:"bytes,100,opt,name=target,proto3" json:"target,omitempty"`
+	Exclude          []string            `protobuf:"bytes,101,rep,name=exclude,proto3" json:"exclude,omitempty"`
+	MissingPaths     []string            `protobuf:"bytes,102,rep,name=missing_paths,json=missingPaths,proto3" json:"missing_paths,omitempty"` // of last_backup
 	unknownFields    protoimpl.UnknownFields
 	sizeCache        protoimpl.SizeCache
 }
 
 func (x *BackupScheduleInfo) Reset() {
 	*x = BackupScheduleInfo{}
-	mi := &file_skein_v1_clusterbackup_proto_msgTypes[25]
+	mi := &file_skein_v1_clusterbackup_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2273,7 +2558,7 @@ func (x *BackupScheduleInfo) String() string {
 func (*BackupScheduleInfo) ProtoMessage() {}
 
 func (x *BackupScheduleInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_clusterbackup_proto_msgTypes[25]
+	mi := &file_skein_v1_clusterbackup_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2286,7 +2571,7 @@ func (x *BackupScheduleInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupScheduleInfo.ProtoReflect.Descriptor instead.
 func (*BackupScheduleInfo) Descriptor() ([]byte, []int) {
-	return file_skein_v1_clusterbackup_proto_rawDescGZIP(), []int{25}
+	return file_skein_v1_clusterbackup_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *BackupScheduleInfo) GetName() string {
@@ -2464,6 +2749,27 @@ func (x *BackupScheduleInfo) GetCheckPercent() int32 {
 	return 0
 }
 
+func (x *BackupScheduleInfo) GetTarget() *ScheduleTargetInfo {
+	if x != nil {
+		return x.Target
+	}
+	return nil
+}
+
+func (x *BackupScheduleInfo) GetExclude() []string {
+	if x != nil {
+		return x.Exclude
+	}
+	return nil
+}
+
+func (x *BackupScheduleInfo) GetMissingPaths() []string {
+	if x != nil {
+		return x.MissingPaths
+	}
+	return nil
+}
+
 type DeleteBackupScheduleRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
@@ -2473,7 +2779,7 @@ type DeleteBackupScheduleRequest struct {
 
 func (x *DeleteBackupScheduleRequest) Reset() {
 	*x = DeleteBackupScheduleRequest{}
-	mi := &file_skein_v1_clusterbackup_proto_msgTypes[26]
+	mi := &file_skein_v1_clusterbackup_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2485,7 +2791,7 @@ func (x *DeleteBackupScheduleRequest) String() string {
 func (*DeleteBackupScheduleRequest) ProtoMessage() {}
 
 func (x *DeleteBackupScheduleRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_clusterbackup_proto_msgTypes[26]
+	mi := &file_skein_v1_clusterbackup_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2498,7 +2804,7 @@ func (x *DeleteBackupScheduleRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteBackupScheduleRequest.ProtoReflect.Descriptor instead.
 func (*DeleteBackupScheduleRequest) Descriptor() ([]byte, []int) {
-	return file_skein_v1_clusterbackup_proto_rawDescGZIP(), []int{26}
+	return file_skein_v1_clusterbackup_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *DeleteBackupScheduleRequest) GetName() string {
@@ -2516,7 +2822,7 @@ type DeleteBackupScheduleResponse struct {
 
 func (x *DeleteBackupScheduleResponse) Reset() {
 	*x = DeleteBackupScheduleResponse{}
-	mi := &file_skein_v1_clusterbackup_proto_msgTypes[27]
+	mi := &file_skein_v1_clusterbackup_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2528,7 +2834,7 @@ func (x *DeleteBackupScheduleResponse) String() string {
 func (*DeleteBackupScheduleResponse) ProtoMessage() {}
 
 func (x *DeleteBackupScheduleResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_clusterbackup_proto_msgTypes[27]
+	mi := &file_skein_v1_clusterbackup_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2541,7 +2847,7 @@ func (x *DeleteBackupScheduleResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteBackupScheduleResponse.ProtoReflect.Descriptor instead.
 func (*DeleteBackupScheduleResponse) Descriptor() ([]byte, []int) {
-	return file_skein_v1_clusterbackup_proto_rawDescGZIP(), []int{27}
+	return file_skein_v1_clusterbackup_proto_rawDescGZIP(), []int{30}
 }
 
 type ResumeBackupScheduleRequest struct {
@@ -2553,7 +2859,7 @@ type ResumeBackupScheduleRequest struct {
 
 func (x *ResumeBackupScheduleRequest) Reset() {
 	*x = ResumeBackupScheduleRequest{}
-	mi := &file_skein_v1_clusterbackup_proto_msgTypes[28]
+	mi := &file_skein_v1_clusterbackup_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2565,7 +2871,7 @@ func (x *ResumeBackupScheduleRequest) String() string {
 func (*ResumeBackupScheduleRequest) ProtoMessage() {}
 
 func (x *ResumeBackupScheduleRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_clusterbackup_proto_msgTypes[28]
+	mi := &file_skein_v1_clusterbackup_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2578,7 +2884,7 @@ func (x *ResumeBackupScheduleRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ResumeBackupScheduleRequest.ProtoReflect.Descriptor instead.
 func (*ResumeBackupScheduleRequest) Descriptor() ([]byte, []int) {
-	return file_skein_v1_clusterbackup_proto_rawDescGZIP(), []int{28}
+	return file_skein_v1_clusterbackup_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *ResumeBackupScheduleRequest) GetName() string {
@@ -2597,7 +2903,7 @@ type ResumeBackupScheduleResponse struct {
 
 func (x *ResumeBackupScheduleResponse) Reset() {
 	*x = ResumeBackupScheduleResponse{}
-	mi := &file_skein_v1_clusterbackup_proto_msgTypes[29]
+	mi := &file_skein_v1_clusterbackup_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2609,7 +2915,7 @@ func (x *ResumeBackupScheduleResponse) String() string {
 func (*ResumeBackupScheduleResponse) ProtoMessage() {}
 
 func (x *ResumeBackupScheduleResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_clusterbackup_proto_msgTypes[29]
+	mi := &file_skein_v1_clusterbackup_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2622,7 +2928,7 @@ func (x *ResumeBackupScheduleResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ResumeBackupScheduleResponse.ProtoReflect.Descriptor instead.
 func (*ResumeBackupScheduleResponse) Descriptor() ([]byte, []int) {
-	return file_skein_v1_clusterbackup_proto_rawDescGZIP(), []int{29}
+	return file_skein_v1_clusterbackup_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *ResumeBackupScheduleResponse) GetResumed() bool {
@@ -2647,7 +2953,7 @@ type RecordClusterBackupRequest struct {
 
 func (x *RecordClusterBackupRequest) Reset() {
 	*x = RecordClusterBackupRequest{}
-	mi := &file_skein_v1_clusterbackup_proto_msgTypes[30]
+	mi := &file_skein_v1_clusterbackup_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2659,7 +2965,7 @@ func (x *RecordClusterBackupRequest) String() string {
 func (*RecordClusterBackupRequest) ProtoMessage() {}
 
 func (x *RecordClusterBackupRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_clusterbackup_proto_msgTypes[30]
+	mi := &file_skein_v1_clusterbackup_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2672,7 +2978,7 @@ func (x *RecordClusterBackupRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecordClusterBackupRequest.ProtoReflect.Descriptor instead.
 func (*RecordClusterBackupRequest) Descriptor() ([]byte, []int) {
-	return file_skein_v1_clusterbackup_proto_rawDescGZIP(), []int{30}
+	return file_skein_v1_clusterbackup_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *RecordClusterBackupRequest) GetBackupId() string {
@@ -2725,7 +3031,7 @@ type RecordClusterBackupResponse struct {
 
 func (x *RecordClusterBackupResponse) Reset() {
 	*x = RecordClusterBackupResponse{}
-	mi := &file_skein_v1_clusterbackup_proto_msgTypes[31]
+	mi := &file_skein_v1_clusterbackup_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2737,7 +3043,7 @@ func (x *RecordClusterBackupResponse) String() string {
 func (*RecordClusterBackupResponse) ProtoMessage() {}
 
 func (x *RecordClusterBackupResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_clusterbackup_proto_msgTypes[31]
+	mi := &file_skein_v1_clusterbackup_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2750,7 +3056,7 @@ func (x *RecordClusterBackupResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecordClusterBackupResponse.ProtoReflect.Descriptor instead.
 func (*RecordClusterBackupResponse) Descriptor() ([]byte, []int) {
-	return file_skein_v1_clusterbackup_proto_rawDescGZIP(), []int{31}
+	return file_skein_v1_clusterbackup_proto_rawDescGZIP(), []int{34}
 }
 
 type ForgetClusterBackupRequest struct {
@@ -2762,7 +3068,7 @@ type ForgetClusterBackupRequest struct {
 
 func (x *ForgetClusterBackupRequest) Reset() {
 	*x = ForgetClusterBackupRequest{}
-	mi := &file_skein_v1_clusterbackup_proto_msgTypes[32]
+	mi := &file_skein_v1_clusterbackup_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2774,7 +3080,7 @@ func (x *ForgetClusterBackupRequest) String() string {
 func (*ForgetClusterBackupRequest) ProtoMessage() {}
 
 func (x *ForgetClusterBackupRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_clusterbackup_proto_msgTypes[32]
+	mi := &file_skein_v1_clusterbackup_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2787,7 +3093,7 @@ func (x *ForgetClusterBackupRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ForgetClusterBackupRequest.ProtoReflect.Descriptor instead.
 func (*ForgetClusterBackupRequest) Descriptor() ([]byte, []int) {
-	return file_skein_v1_clusterbackup_proto_rawDescGZIP(), []int{32}
+	return file_skein_v1_clusterbackup_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *ForgetClusterBackupRequest) GetBackupId() string {
@@ -2809,7 +3115,7 @@ type ForgetClusterBackupResponse struct {
 
 func (x *ForgetClusterBackupResponse) Reset() {
 	*x = ForgetClusterBackupResponse{}
-	mi := &file_skein_v1_clusterbackup_proto_msgTypes[33]
+	mi := &file_skein_v1_clusterbackup_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2821,7 +3127,7 @@ func (x *ForgetClusterBackupResponse) String() string {
 func (*ForgetClusterBackupResponse) ProtoMessage() {}
 
 func (x *ForgetClusterBackupResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_clusterbackup_proto_msgTypes[33]
+	mi := &file_skein_v1_clusterbackup_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2834,7 +3140,7 @@ func (x *ForgetClusterBackupResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ForgetClusterBackupResponse.ProtoReflect.Descriptor instead.
 func (*ForgetClusterBackupResponse) Descriptor() ([]byte, []int) {
-	return file_skein_v1_clusterbackup_proto_rawDescGZIP(), []int{33}
+	return file_skein_v1_clusterbackup_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *ForgetClusterBackupResponse) GetClusterId() string {
@@ -2862,7 +3168,7 @@ var File_skein_v1_clusterbackup_proto protoreflect.FileDescriptor
 
 const file_skein_v1_clusterbackup_proto_rawDesc = "" +
 	"\n" +
-	"\x1cskein/v1/clusterbackup.proto\x12\bskein.v1\x1a\x16skein/v1/cluster.proto\x1a\x15skein/v1/damage.proto\"\x9e\x01\n" +
+	"\x1cskein/v1/clusterbackup.proto\x12\bskein.v1\x1a skein/v1/backupdestination.proto\x1a\x16skein/v1/cluster.proto\x1a\x15skein/v1/damage.proto\x1a\x17skein/v1/hostpath.proto\x1a\x1askein/v1/hostrestore.proto\"\x9e\x01\n" +
 	"\x12ExportImageRequest\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x1c\n" +
 	"\treference\x18\x02 \x01(\tR\treference\x12\x16\n" +
@@ -2878,16 +3184,24 @@ const file_skein_v1_clusterbackup_proto_rawDesc = "" +
 	"\x04size\x18\x03 \x01(\x03R\x04size\x12\x16\n" +
 	"\x06pushed\x18\x04 \x01(\bR\x06pushed\"4\n" +
 	"\x14ExportClusterRequest\x12\x1c\n" +
-	"\tnamespace\x18\x01 \x01(\tR\tnamespace\"\x18\n" +
+	"\tnamespace\x18\x01 \x01(\tR\tnamespace\"P\n" +
+	"\x16SurveyHostPathsRequest\x12\x1c\n" +
+	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x18\n" +
+	"\aexclude\x18\x02 \x03(\tR\aexclude\"}\n" +
+	"\x17SurveyHostPathsResponse\x12-\n" +
+	"\x05paths\x18\x01 \x03(\v2\x17.skein.v1.SavedHostPathR\x05paths\x123\n" +
+	"\aomitted\x18\x02 \x03(\v2\x19.skein.v1.UnsavedHostPathR\aomitted\"\x18\n" +
 	"\x16GetBackupSecretRequest\"1\n" +
 	"\x17GetBackupSecretResponse\x12\x16\n" +
-	"\x06secret\x18\x01 \x01(\fR\x06secret\"\xbb\x01\n" +
+	"\x06secret\x18\x01 \x01(\fR\x06secret\"\xff\x01\n" +
 	"\x1aExportClusterBlocksRequest\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x1b\n" +
 	"\tblock_key\x18\x02 \x01(\fR\bblockKey\x12\x14\n" +
 	"\x05known\x18\x03 \x01(\fR\x05known\x12)\n" +
 	"\x10allow_incomplete\x18\x1e \x01(\bR\x0fallowIncomplete\x12!\n" +
-	"\fallow_frames\x18\x1f \x01(\bR\vallowFrames\"\xe1\x03\n" +
+	"\fallow_frames\x18\x1f \x01(\bR\vallowFrames\x12(\n" +
+	"\x10allow_host_paths\x18  \x01(\bR\x0eallowHostPaths\x12\x18\n" +
+	"\aexclude\x18! \x03(\tR\aexclude\"\x97\x05\n" +
 	"\x15ExportClusterResponse\x12-\n" +
 	"\x05start\x18\x01 \x01(\v2\x15.skein.v1.ExportStartH\x00R\x05start\x12*\n" +
 	"\x04part\x18\x02 \x01(\v2\x14.skein.v1.ExportPartH\x00R\x04part\x12\x16\n" +
@@ -2899,12 +3213,19 @@ const file_skein_v1_clusterbackup_proto_rawDesc = "" +
 	"\n" +
 	"part_abort\x18\x1e \x01(\bH\x00R\tpartAbort\x123\n" +
 	"\amissing\x18\x1f \x01(\v2\x17.skein.v1.ExportMissingH\x00R\amissing\x12\x1a\n" +
-	"\awaiting\x18  \x01(\tH\x00R\awaiting\x12\x1d\n" +
+	"\awaiting\x18  \x01(\tH\x00R\awaiting\x12>\n" +
+	"\fmissing_path\x18( \x01(\v2\x19.skein.v1.UnsavedHostPathH\x00R\vmissingPath\x12>\n" +
+	"\fomitted_path\x18) \x01(\v2\x19.skein.v1.UnsavedHostPathH\x00R\vomittedPath\x124\n" +
+	"\ainstant\x18* \x01(\v2\x18.skein.v1.ProjectInstantH\x00R\ainstant\x12\x1d\n" +
 	"\n" +
 	"bytes_read\x18! \x01(\x03R\tbytesRead\x12\x1f\n" +
 	"\vbytes_total\x18\" \x01(\x03R\n" +
 	"bytesTotalB\t\n" +
-	"\amessage\"\x87\x01\n" +
+	"\amessage\"_\n" +
+	"\x0eProjectInstant\x12\x1c\n" +
+	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x19\n" +
+	"\bpause_ms\x18\x02 \x01(\x03R\apauseMs\x12\x14\n" +
+	"\x05split\x18\x03 \x01(\tR\x05split\"\x87\x01\n" +
 	"\rExportMissing\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x16\n" +
 	"\x06claims\x18\x02 \x03(\tR\x06claims\x12\x14\n" +
@@ -2931,16 +3252,17 @@ const file_skein_v1_clusterbackup_proto_rawDesc = "" +
 	"ExportPart\x12,\n" +
 	"\x04kind\x18\x01 \x01(\x0e2\x18.skein.v1.ExportPartKindR\x04kind\x12\x14\n" +
 	"\x05image\x18\x02 \x01(\tR\x05image\x12\x1b\n" +
-	"\tsize_hint\x18\x03 \x01(\x03R\bsizeHint\"\xab\x01\n" +
+	"\tsize_hint\x18\x03 \x01(\x03R\bsizeHint\"\xd8\x01\n" +
 	"\rExportPartEnd\x12\x16\n" +
 	"\x06sha256\x18\x01 \x01(\fR\x06sha256\x12\x1c\n" +
 	"\tnamespace\x18\x02 \x01(\tR\tnamespace\x12\x16\n" +
 	"\x06claims\x18\x03 \x03(\tR\x06claims\x12\x1a\n" +
 	"\bunfrozen\x18\x04 \x01(\bR\bunfrozen\x120\n" +
-	"\adamaged\x18\x05 \x03(\v2\x16.skein.v1.DamagedClaimR\adamaged\"b\n" +
+	"\adamaged\x18\x05 \x03(\v2\x16.skein.v1.DamagedClaimR\adamaged\x12+\n" +
+	"\x04path\x18\x06 \x01(\v2\x17.skein.v1.SavedHostPathR\x04path\"b\n" +
 	"\x15RestoreClusterRequest\x123\n" +
 	"\x05start\x18\x01 \x01(\v2\x1d.skein.v1.RestoreClusterStartR\x05start\x12\x14\n" +
-	"\x05chunk\x18\x02 \x01(\fR\x05chunk\"\x80\x04\n" +
+	"\x05chunk\x18\x02 \x01(\fR\x05chunk\"\xb4\x04\n" +
 	"\x13RestoreClusterStart\x12,\n" +
 	"\x05phase\x18\x01 \x01(\x0e2\x16.skein.v1.RestorePhaseR\x05phase\x12\x1b\n" +
 	"\tbackup_id\x18\x02 \x01(\tR\bbackupId\x12\x1c\n" +
@@ -2956,11 +3278,12 @@ const file_skein_v1_clusterbackup_proto_rawDesc = "" +
 	"\rrestored_from\x18= \x03(\tR\frestoredFrom\x12)\n" +
 	"\x10backup_namespace\x18> \x01(\tR\x0fbackupNamespace\x120\n" +
 	"\amissing\x18? \x03(\v2\x16.skein.v1.RestoreGroupR\amissing\x12%\n" +
-	"\x0emissing_images\x18@ \x03(\tR\rmissingImages\"X\n" +
+	"\x0emissing_images\x18@ \x03(\tR\rmissingImages\x122\n" +
+	"\x05hosts\x18F \x01(\v2\x1c.skein.v1.HostRestoreOptionsR\x05hosts\"X\n" +
 	"\fRestoreGroup\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x16\n" +
 	"\x06claims\x18\x02 \x03(\tR\x06claims\x12\x12\n" +
-	"\x04node\x18\x03 \x01(\tR\x04node\"\xf8\a\n" +
+	"\x04node\x18\x03 \x01(\tR\x04node\"\xa9\b\n" +
 	"\x16RestoreClusterResponse\x12+\n" +
 	"\aapplied\x18\x01 \x03(\v2\x11.skein.v1.AppliedR\aapplied\x12\x16\n" +
 	"\x06images\x18\x02 \x03(\tR\x06images\x12.\n" +
@@ -2986,7 +3309,8 @@ const file_skein_v1_clusterbackup_proto_rawDesc = "" +
 	"\tcan_stage\x18B \x01(\bR\bcanStage\x12'\n" +
 	"\x0fchanges_classes\x18C \x01(\bR\x0echangesClasses\x124\n" +
 	"\vmoved_paths\x18D \x03(\v2\x13.skein.v1.MovedPathR\n" +
-	"movedPaths\x1a;\n" +
+	"movedPaths\x12/\n" +
+	"\x05hosts\x18F \x01(\v2\x19.skein.v1.HostRestorePlanR\x05hosts\x1a;\n" +
 	"\rSetAsideEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"S\n" +
@@ -3002,7 +3326,7 @@ const file_skein_v1_clusterbackup_proto_rawDesc = "" +
 	"\x15UnschedulableWorkload\x12+\n" +
 	"\x06object\x18\x01 \x01(\v2\x13.skein.v1.ObjectRefR\x06object\x12\x16\n" +
 	"\x06reason\x18\x02 \x01(\tR\x06reason\x12\x12\n" +
-	"\x04hint\x18\x03 \x01(\tR\x04hint\"\xb8\x05\n" +
+	"\x04hint\x18\x03 \x01(\tR\x04hint\"\xab\x06\n" +
 	"\x18PutBackupScheduleRequest\x12 \n" +
 	"\vdestination\x18\x01 \x01(\tR\vdestination\x12\x1c\n" +
 	"\tnamespace\x18\x02 \x01(\tR\tnamespace\x12\x1a\n" +
@@ -3025,7 +3349,10 @@ const file_skein_v1_clusterbackup_proto_rawDesc = "" +
 	"\vkeep_chosen\x18P \x01(\bH\x00R\n" +
 	"keepChosen\x88\x01\x01\x12(\n" +
 	"\rcheck_percent\x18Q \x01(\x05H\x01R\fcheckPercent\x88\x01\x01\x12'\n" +
-	"\x0fpassphrase_file\x18Z \x01(\tR\x0epassphraseFileB\x0e\n" +
+	"\x0fpassphrase_file\x18Z \x01(\tR\x0epassphraseFile\x120\n" +
+	"\x06target\x18d \x01(\v2\x18.skein.v1.ScheduleTargetR\x06target\x12\x18\n" +
+	"\aexclude\x18e \x03(\tR\aexclude\x12%\n" +
+	"\x0eexclude_chosen\x18f \x01(\bR\rexcludeChosenB\x0e\n" +
 	"\f_keep_chosenB\x10\n" +
 	"\x0e_check_percent\"\xa1\x02\n" +
 	"\x0fBackupRetention\x12!\n" +
@@ -3048,7 +3375,7 @@ const file_skein_v1_clusterbackup_proto_rawDesc = "" +
 	"\tschedules\x18\x01 \x03(\v2\x1c.skein.v1.BackupScheduleInfoR\tschedules\x12-\n" +
 	"\x12supports_retention\x18( \x01(\bR\x11supportsRetention\x126\n" +
 	"\x17paused_volume_schedules\x18< \x03(\tR\x15pausedVolumeSchedules\x124\n" +
-	"\x16supports_check_percent\x18P \x01(\bR\x14supportsCheckPercent\"\x82\a\n" +
+	"\x16supports_check_percent\x18P \x01(\bR\x14supportsCheckPercent\"\xf7\a\n" +
 	"\x12BackupScheduleInfo\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12 \n" +
 	"\vdestination\x18\x02 \x01(\tR\vdestination\x12\x1c\n" +
@@ -3080,7 +3407,10 @@ const file_skein_v1_clusterbackup_proto_rawDesc = "" +
 	"\vcheck_error\x182 \x01(\tR\n" +
 	"checkError\x12'\n" +
 	"\x0fdamaged_backups\x183 \x01(\x03R\x0edamagedBackups\x12(\n" +
-	"\rcheck_percent\x18P \x01(\x05H\x00R\fcheckPercent\x88\x01\x01B\x10\n" +
+	"\rcheck_percent\x18P \x01(\x05H\x00R\fcheckPercent\x88\x01\x01\x124\n" +
+	"\x06target\x18d \x01(\v2\x1c.skein.v1.ScheduleTargetInfoR\x06target\x12\x18\n" +
+	"\aexclude\x18e \x03(\tR\aexclude\x12#\n" +
+	"\rmissing_paths\x18f \x03(\tR\fmissingPathsB\x10\n" +
 	"\x0e_check_percent\"1\n" +
 	"\x1bDeleteBackupScheduleRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\"\x1e\n" +
@@ -3103,21 +3433,23 @@ const file_skein_v1_clusterbackup_proto_rawDesc = "" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\tR\tclusterId\x12\x16\n" +
 	"\x06claims\x18\x02 \x03(\tR\x06claims\x12'\n" +
-	"\x0fpassphrase_file\x18\x03 \x01(\tR\x0epassphraseFile*\x8a\x01\n" +
+	"\x0fpassphrase_file\x18\x03 \x01(\tR\x0epassphraseFile*\xaa\x01\n" +
 	"\x0eExportPartKind\x12 \n" +
 	"\x1cEXPORT_PART_KIND_UNSPECIFIED\x10\x00\x12\x1c\n" +
 	"\x18EXPORT_PART_KIND_OBJECTS\x10\x01\x12\x1a\n" +
 	"\x16EXPORT_PART_KIND_IMAGE\x10\x02\x12\x1c\n" +
-	"\x18EXPORT_PART_KIND_VOLUMES\x10\x03*}\n" +
+	"\x18EXPORT_PART_KIND_VOLUMES\x10\x03\x12\x1e\n" +
+	"\x1aEXPORT_PART_KIND_HOST_PATH\x10\x04*}\n" +
 	"\fRestorePhase\x12\x1d\n" +
 	"\x19RESTORE_PHASE_UNSPECIFIED\x10\x00\x12\x16\n" +
 	"\x12RESTORE_PHASE_PLAN\x10\x01\x12\x19\n" +
 	"\x15RESTORE_PHASE_PREPARE\x10\x02\x12\x1b\n" +
-	"\x17RESTORE_PHASE_WORKLOADS\x10\x032\xa1\b\n" +
+	"\x17RESTORE_PHASE_WORKLOADS\x10\x032\xf9\b\n" +
 	"\x14ClusterBackupService\x12R\n" +
 	"\rExportCluster\x12\x1e.skein.v1.ExportClusterRequest\x1a\x1f.skein.v1.ExportClusterResponse0\x01\x12V\n" +
 	"\x0fGetBackupSecret\x12 .skein.v1.GetBackupSecretRequest\x1a!.skein.v1.GetBackupSecretResponse\x12`\n" +
-	"\x13ExportClusterBlocks\x12$.skein.v1.ExportClusterBlocksRequest\x1a\x1f.skein.v1.ExportClusterResponse(\x010\x01\x12U\n" +
+	"\x13ExportClusterBlocks\x12$.skein.v1.ExportClusterBlocksRequest\x1a\x1f.skein.v1.ExportClusterResponse(\x010\x01\x12V\n" +
+	"\x0fSurveyHostPaths\x12 .skein.v1.SurveyHostPathsRequest\x1a!.skein.v1.SurveyHostPathsResponse\x12U\n" +
 	"\x0eRestoreCluster\x12\x1f.skein.v1.RestoreClusterRequest\x1a .skein.v1.RestoreClusterResponse(\x01\x12\\\n" +
 	"\x11PutBackupSchedule\x12\".skein.v1.PutBackupScheduleRequest\x1a#.skein.v1.PutBackupScheduleResponse\x12b\n" +
 	"\x13ListBackupSchedules\x12$.skein.v1.ListBackupSchedulesRequest\x1a%.skein.v1.ListBackupSchedulesResponse\x12e\n" +
@@ -3141,7 +3473,7 @@ func file_skein_v1_clusterbackup_proto_rawDescGZIP() []byte {
 }
 
 var file_skein_v1_clusterbackup_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
-var file_skein_v1_clusterbackup_proto_msgTypes = make([]protoimpl.MessageInfo, 35)
+var file_skein_v1_clusterbackup_proto_msgTypes = make([]protoimpl.MessageInfo, 38)
 var file_skein_v1_clusterbackup_proto_goTypes = []any{
 	(ExportPartKind)(0),                  // 0: skein.v1.ExportPartKind
 	(RestorePhase)(0),                    // 1: skein.v1.RestorePhase
@@ -3149,97 +3481,118 @@ var file_skein_v1_clusterbackup_proto_goTypes = []any{
 	(*ExportImageResponse)(nil),          // 3: skein.v1.ExportImageResponse
 	(*ExportedImage)(nil),                // 4: skein.v1.ExportedImage
 	(*ExportClusterRequest)(nil),         // 5: skein.v1.ExportClusterRequest
-	(*GetBackupSecretRequest)(nil),       // 6: skein.v1.GetBackupSecretRequest
-	(*GetBackupSecretResponse)(nil),      // 7: skein.v1.GetBackupSecretResponse
-	(*ExportClusterBlocksRequest)(nil),   // 8: skein.v1.ExportClusterBlocksRequest
-	(*ExportClusterResponse)(nil),        // 9: skein.v1.ExportClusterResponse
-	(*ExportMissing)(nil),                // 10: skein.v1.ExportMissing
-	(*ExportBlocks)(nil),                 // 11: skein.v1.ExportBlocks
-	(*ExportStart)(nil),                  // 12: skein.v1.ExportStart
-	(*ExportPart)(nil),                   // 13: skein.v1.ExportPart
-	(*ExportPartEnd)(nil),                // 14: skein.v1.ExportPartEnd
-	(*RestoreClusterRequest)(nil),        // 15: skein.v1.RestoreClusterRequest
-	(*RestoreClusterStart)(nil),          // 16: skein.v1.RestoreClusterStart
-	(*RestoreGroup)(nil),                 // 17: skein.v1.RestoreGroup
-	(*RestoreClusterResponse)(nil),       // 18: skein.v1.RestoreClusterResponse
-	(*MovedPath)(nil),                    // 19: skein.v1.MovedPath
-	(*ClaimUser)(nil),                    // 20: skein.v1.ClaimUser
-	(*UnschedulableWorkload)(nil),        // 21: skein.v1.UnschedulableWorkload
-	(*PutBackupScheduleRequest)(nil),     // 22: skein.v1.PutBackupScheduleRequest
-	(*BackupRetention)(nil),              // 23: skein.v1.BackupRetention
-	(*PutBackupScheduleResponse)(nil),    // 24: skein.v1.PutBackupScheduleResponse
-	(*ListBackupSchedulesRequest)(nil),   // 25: skein.v1.ListBackupSchedulesRequest
-	(*ListBackupSchedulesResponse)(nil),  // 26: skein.v1.ListBackupSchedulesResponse
-	(*BackupScheduleInfo)(nil),           // 27: skein.v1.BackupScheduleInfo
-	(*DeleteBackupScheduleRequest)(nil),  // 28: skein.v1.DeleteBackupScheduleRequest
-	(*DeleteBackupScheduleResponse)(nil), // 29: skein.v1.DeleteBackupScheduleResponse
-	(*ResumeBackupScheduleRequest)(nil),  // 30: skein.v1.ResumeBackupScheduleRequest
-	(*ResumeBackupScheduleResponse)(nil), // 31: skein.v1.ResumeBackupScheduleResponse
-	(*RecordClusterBackupRequest)(nil),   // 32: skein.v1.RecordClusterBackupRequest
-	(*RecordClusterBackupResponse)(nil),  // 33: skein.v1.RecordClusterBackupResponse
-	(*ForgetClusterBackupRequest)(nil),   // 34: skein.v1.ForgetClusterBackupRequest
-	(*ForgetClusterBackupResponse)(nil),  // 35: skein.v1.ForgetClusterBackupResponse
-	nil,                                  // 36: skein.v1.RestoreClusterResponse.SetAsideEntry
-	(*DamagedClaim)(nil),                 // 37: skein.v1.DamagedClaim
-	(*Applied)(nil),                      // 38: skein.v1.Applied
-	(*ObjectRef)(nil),                    // 39: skein.v1.ObjectRef
+	(*SurveyHostPathsRequest)(nil),       // 6: skein.v1.SurveyHostPathsRequest
+	(*SurveyHostPathsResponse)(nil),      // 7: skein.v1.SurveyHostPathsResponse
+	(*GetBackupSecretRequest)(nil),       // 8: skein.v1.GetBackupSecretRequest
+	(*GetBackupSecretResponse)(nil),      // 9: skein.v1.GetBackupSecretResponse
+	(*ExportClusterBlocksRequest)(nil),   // 10: skein.v1.ExportClusterBlocksRequest
+	(*ExportClusterResponse)(nil),        // 11: skein.v1.ExportClusterResponse
+	(*ProjectInstant)(nil),               // 12: skein.v1.ProjectInstant
+	(*ExportMissing)(nil),                // 13: skein.v1.ExportMissing
+	(*ExportBlocks)(nil),                 // 14: skein.v1.ExportBlocks
+	(*ExportStart)(nil),                  // 15: skein.v1.ExportStart
+	(*ExportPart)(nil),                   // 16: skein.v1.ExportPart
+	(*ExportPartEnd)(nil),                // 17: skein.v1.ExportPartEnd
+	(*RestoreClusterRequest)(nil),        // 18: skein.v1.RestoreClusterRequest
+	(*RestoreClusterStart)(nil),          // 19: skein.v1.RestoreClusterStart
+	(*RestoreGroup)(nil),                 // 20: skein.v1.RestoreGroup
+	(*RestoreClusterResponse)(nil),       // 21: skein.v1.RestoreClusterResponse
+	(*MovedPath)(nil),                    // 22: skein.v1.MovedPath
+	(*ClaimUser)(nil),                    // 23: skein.v1.ClaimUser
+	(*UnschedulableWorkload)(nil),        // 24: skein.v1.UnschedulableWorkload
+	(*PutBackupScheduleRequest)(nil),     // 25: skein.v1.PutBackupScheduleRequest
+	(*BackupRetention)(nil),              // 26: skein.v1.BackupRetention
+	(*PutBackupScheduleResponse)(nil),    // 27: skein.v1.PutBackupScheduleResponse
+	(*ListBackupSchedulesRequest)(nil),   // 28: skein.v1.ListBackupSchedulesRequest
+	(*ListBackupSchedulesResponse)(nil),  // 29: skein.v1.ListBackupSchedulesResponse
+	(*BackupScheduleInfo)(nil),           // 30: skein.v1.BackupScheduleInfo
+	(*DeleteBackupScheduleRequest)(nil),  // 31: skein.v1.DeleteBackupScheduleRequest
+	(*DeleteBackupScheduleResponse)(nil), // 32: skein.v1.DeleteBackupScheduleResponse
+	(*ResumeBackupScheduleRequest)(nil),  // 33: skein.v1.ResumeBackupScheduleRequest
+	(*ResumeBackupScheduleResponse)(nil), // 34: skein.v1.ResumeBackupScheduleResponse
+	(*RecordClusterBackupRequest)(nil),   // 35: skein.v1.RecordClusterBackupRequest
+	(*RecordClusterBackupResponse)(nil),  // 36: skein.v1.RecordClusterBackupResponse
+	(*ForgetClusterBackupRequest)(nil),   // 37: skein.v1.ForgetClusterBackupRequest
+	(*ForgetClusterBackupResponse)(nil),  // 38: skein.v1.ForgetClusterBackupResponse
+	nil,                                  // 39: skein.v1.RestoreClusterResponse.SetAsideEntry
+	(*SavedHostPath)(nil),                // 40: skein.v1.SavedHostPath
+	(*UnsavedHostPath)(nil),              // 41: skein.v1.UnsavedHostPath
+	(*DamagedClaim)(nil),                 // 42: skein.v1.DamagedClaim
+	(*HostRestoreOptions)(nil),           // 43: skein.v1.HostRestoreOptions
+	(*Applied)(nil),                      // 44: skein.v1.Applied
+	(*ObjectRef)(nil),                    // 45: skein.v1.ObjectRef
+	(*HostRestorePlan)(nil),              // 46: skein.v1.HostRestorePlan
+	(*ScheduleTarget)(nil),               // 47: skein.v1.ScheduleTarget
+	(*ScheduleTargetInfo)(nil),           // 48: skein.v1.ScheduleTargetInfo
 }
 var file_skein_v1_clusterbackup_proto_depIdxs = []int32{
 	4,  // 0: skein.v1.ExportImageResponse.image:type_name -> skein.v1.ExportedImage
-	12, // 1: skein.v1.ExportClusterResponse.start:type_name -> skein.v1.ExportStart
-	13, // 2: skein.v1.ExportClusterResponse.part:type_name -> skein.v1.ExportPart
-	14, // 3: skein.v1.ExportClusterResponse.part_end:type_name -> skein.v1.ExportPartEnd
-	11, // 4: skein.v1.ExportClusterResponse.blocks:type_name -> skein.v1.ExportBlocks
-	10, // 5: skein.v1.ExportClusterResponse.missing:type_name -> skein.v1.ExportMissing
-	0,  // 6: skein.v1.ExportPart.kind:type_name -> skein.v1.ExportPartKind
-	37, // 7: skein.v1.ExportPartEnd.damaged:type_name -> skein.v1.DamagedClaim
-	16, // 8: skein.v1.RestoreClusterRequest.start:type_name -> skein.v1.RestoreClusterStart
-	1,  // 9: skein.v1.RestoreClusterStart.phase:type_name -> skein.v1.RestorePhase
-	17, // 10: skein.v1.RestoreClusterStart.groups:type_name -> skein.v1.RestoreGroup
-	17, // 11: skein.v1.RestoreClusterStart.missing:type_name -> skein.v1.RestoreGroup
-	38, // 12: skein.v1.RestoreClusterResponse.applied:type_name -> skein.v1.Applied
-	17, // 13: skein.v1.RestoreClusterResponse.groups:type_name -> skein.v1.RestoreGroup
-	17, // 14: skein.v1.RestoreClusterResponse.kept:type_name -> skein.v1.RestoreGroup
-	21, // 15: skein.v1.RestoreClusterResponse.unschedulable:type_name -> skein.v1.UnschedulableWorkload
-	38, // 16: skein.v1.RestoreClusterResponse.dependencies:type_name -> skein.v1.Applied
-	39, // 17: skein.v1.RestoreClusterResponse.waiting:type_name -> skein.v1.ObjectRef
-	36, // 18: skein.v1.RestoreClusterResponse.set_aside:type_name -> skein.v1.RestoreClusterResponse.SetAsideEntry
-	20, // 19: skein.v1.RestoreClusterResponse.users:type_name -> skein.v1.ClaimUser
-	19, // 20: skein.v1.RestoreClusterResponse.moved_paths:type_name -> skein.v1.MovedPath
-	39, // 21: skein.v1.ClaimUser.object:type_name -> skein.v1.ObjectRef
-	39, // 22: skein.v1.UnschedulableWorkload.object:type_name -> skein.v1.ObjectRef
-	23, // 23: skein.v1.PutBackupScheduleRequest.retention:type_name -> skein.v1.BackupRetention
-	27, // 24: skein.v1.PutBackupScheduleResponse.schedule:type_name -> skein.v1.BackupScheduleInfo
-	27, // 25: skein.v1.ListBackupSchedulesResponse.schedules:type_name -> skein.v1.BackupScheduleInfo
-	23, // 26: skein.v1.BackupScheduleInfo.retention:type_name -> skein.v1.BackupRetention
-	17, // 27: skein.v1.RecordClusterBackupRequest.groups:type_name -> skein.v1.RestoreGroup
-	5,  // 28: skein.v1.ClusterBackupService.ExportCluster:input_type -> skein.v1.ExportClusterRequest
-	6,  // 29: skein.v1.ClusterBackupService.GetBackupSecret:input_type -> skein.v1.GetBackupSecretRequest
-	8,  // 30: skein.v1.ClusterBackupService.ExportClusterBlocks:input_type -> skein.v1.ExportClusterBlocksRequest
-	15, // 31: skein.v1.ClusterBackupService.RestoreCluster:input_type -> skein.v1.RestoreClusterRequest
-	22, // 32: skein.v1.ClusterBackupService.PutBackupSchedule:input_type -> skein.v1.PutBackupScheduleRequest
-	25, // 33: skein.v1.ClusterBackupService.ListBackupSchedules:input_type -> skein.v1.ListBackupSchedulesRequest
-	28, // 34: skein.v1.ClusterBackupService.DeleteBackupSchedule:input_type -> skein.v1.DeleteBackupScheduleRequest
-	30, // 35: skein.v1.ClusterBackupService.ResumeBackupSchedule:input_type -> skein.v1.ResumeBackupScheduleRequest
-	32, // 36: skein.v1.ClusterBackupService.RecordClusterBackup:input_type -> skein.v1.RecordClusterBackupRequest
-	34, // 37: skein.v1.ClusterBackupService.ForgetClusterBackup:input_type -> skein.v1.ForgetClusterBackupRequest
-	2,  // 38: skein.v1.ClusterBackupService.ExportImage:input_type -> skein.v1.ExportImageRequest
-	9,  // 39: skein.v1.ClusterBackupService.ExportCluster:output_type -> skein.v1.ExportClusterResponse
-	7,  // 40: skein.v1.ClusterBackupService.GetBackupSecret:output_type -> skein.v1.GetBackupSecretResponse
-	9,  // 41: skein.v1.ClusterBackupService.ExportClusterBlocks:output_type -> skein.v1.ExportClusterResponse
-	18, // 42: skein.v1.ClusterBackupService.RestoreCluster:output_type -> skein.v1.RestoreClusterResponse
-	24, // 43: skein.v1.ClusterBackupService.PutBackupSchedule:output_type -> skein.v1.PutBackupScheduleResponse
-	26, // 44: skein.v1.ClusterBackupService.ListBackupSchedules:output_type -> skein.v1.ListBackupSchedulesResponse
-	29, // 45: skein.v1.ClusterBackupService.DeleteBackupSchedule:output_type -> skein.v1.DeleteBackupScheduleResponse
-	31, // 46: skein.v1.ClusterBackupService.ResumeBackupSchedule:output_type -> skein.v1.ResumeBackupScheduleResponse
-	33, // 47: skein.v1.ClusterBackupService.RecordClusterBackup:output_type -> skein.v1.RecordClusterBackupResponse
-	35, // 48: skein.v1.ClusterBackupService.ForgetClusterBackup:output_type -> skein.v1.ForgetClusterBackupResponse
-	3,  // 49: skein.v1.ClusterBackupService.ExportImage:output_type -> skein.v1.ExportImageResponse
-	39, // [39:50] is the sub-list for method output_type
-	28, // [28:39] is the sub-list for method input_type
-	28, // [28:28] is the sub-list for extension type_name
-	28, // [28:28] is the sub-list for extension extendee
-	0,  // [0:28] is the sub-list for field type_name
+	40, // 1: skein.v1.SurveyHostPathsResponse.paths:type_name -> skein.v1.SavedHostPath
+	41, // 2: skein.v1.SurveyHostPathsResponse.omitted:type_name -> skein.v1.UnsavedHostPath
+	15, // 3: skein.v1.ExportClusterResponse.start:type_name -> skein.v1.ExportStart
+	16, // 4: skein.v1.ExportClusterResponse.part:type_name -> skein.v1.ExportPart
+	17, // 5: skein.v1.ExportClusterResponse.part_end:type_name -> skein.v1.ExportPartEnd
+	14, // 6: skein.v1.ExportClusterResponse.blocks:type_name -> skein.v1.ExportBlocks
+	13, // 7: skein.v1.ExportClusterResponse.missing:type_name -> skein.v1.ExportMissing
+	41, // 8: skein.v1.ExportClusterResponse.missing_path:type_name -> skein.v1.UnsavedHostPath
+	41, // 9: skein.v1.ExportClusterResponse.omitted_path:type_name -> skein.v1.UnsavedHostPath
+	12, // 10: skein.v1.ExportClusterResponse.instant:type_name -> skein.v1.ProjectInstant
+	0,  // 11: skein.v1.ExportPart.kind:type_name -> skein.v1.ExportPartKind
+	42, // 12: skein.v1.ExportPartEnd.damaged:type_name -> skein.v1.DamagedClaim
+	40, // 13: skein.v1.ExportPartEnd.path:type_name -> skein.v1.SavedHostPath
+	19, // 14: skein.v1.RestoreClusterRequest.start:type_name -> skein.v1.RestoreClusterStart
+	1,  // 15: skein.v1.RestoreClusterStart.phase:type_name -> skein.v1.RestorePhase
+	20, // 16: skein.v1.RestoreClusterStart.groups:type_name -> skein.v1.RestoreGroup
+	20, // 17: skein.v1.RestoreClusterStart.missing:type_name -> skein.v1.RestoreGroup
+	43, // 18: skein.v1.RestoreClusterStart.hosts:type_name -> skein.v1.HostRestoreOptions
+	44, // 19: skein.v1.RestoreClusterResponse.applied:type_name -> skein.v1.Applied
+	20, // 20: skein.v1.RestoreClusterResponse.groups:type_name -> skein.v1.RestoreGroup
+	20, // 21: skein.v1.RestoreClusterResponse.kept:type_name -> skein.v1.RestoreGroup
+	24, // 22: skein.v1.RestoreClusterResponse.unschedulable:type_name -> skein.v1.UnschedulableWorkload
+	44, // 23: skein.v1.RestoreClusterResponse.dependencies:type_name -> skein.v1.Applied
+	45, // 24: skein.v1.RestoreClusterResponse.waiting:type_name -> skein.v1.ObjectRef
+	39, // 25: skein.v1.RestoreClusterResponse.set_aside:type_name -> skein.v1.RestoreClusterResponse.SetAsideEntry
+	23, // 26: skein.v1.RestoreClusterResponse.users:type_name -> skein.v1.ClaimUser
+	22, // 27: skein.v1.RestoreClusterResponse.moved_paths:type_name -> skein.v1.MovedPath
+	46, // 28: skein.v1.RestoreClusterResponse.hosts:type_name -> skein.v1.HostRestorePlan
+	45, // 29: skein.v1.ClaimUser.object:type_name -> skein.v1.ObjectRef
+	45, // 30: skein.v1.UnschedulableWorkload.object:type_name -> skein.v1.ObjectRef
+	26, // 31: skein.v1.PutBackupScheduleRequest.retention:type_name -> skein.v1.BackupRetention
+	47, // 32: skein.v1.PutBackupScheduleRequest.target:type_name -> skein.v1.ScheduleTarget
+	30, // 33: skein.v1.PutBackupScheduleResponse.schedule:type_name -> skein.v1.BackupScheduleInfo
+	30, // 34: skein.v1.ListBackupSchedulesResponse.schedules:type_name -> skein.v1.BackupScheduleInfo
+	26, // 35: skein.v1.BackupScheduleInfo.retention:type_name -> skein.v1.BackupRetention
+	48, // 36: skein.v1.BackupScheduleInfo.target:type_name -> skein.v1.ScheduleTargetInfo
+	20, // 37: skein.v1.RecordClusterBackupRequest.groups:type_name -> skein.v1.RestoreGroup
+	5,  // 38: skein.v1.ClusterBackupService.ExportCluster:input_type -> skein.v1.ExportClusterRequest
+	8,  // 39: skein.v1.ClusterBackupService.GetBackupSecret:input_type -> skein.v1.GetBackupSecretRequest
+	10, // 40: skein.v1.ClusterBackupService.ExportClusterBlocks:input_type -> skein.v1.ExportClusterBlocksRequest
+	6,  // 41: skein.v1.ClusterBackupService.SurveyHostPaths:input_type -> skein.v1.SurveyHostPathsRequest
+	18, // 42: skein.v1.ClusterBackupService.RestoreCluster:input_type -> skein.v1.RestoreClusterRequest
+	25, // 43: skein.v1.ClusterBackupService.PutBackupSchedule:input_type -> skein.v1.PutBackupScheduleRequest
+	28, // 44: skein.v1.ClusterBackupService.ListBackupSchedules:input_type -> skein.v1.ListBackupSchedulesRequest
+	31, // 45: skein.v1.ClusterBackupService.DeleteBackupSchedule:input_type -> skein.v1.DeleteBackupScheduleRequest
+	33, // 46: skein.v1.ClusterBackupService.ResumeBackupSchedule:input_type -> skein.v1.ResumeBackupScheduleRequest
+	35, // 47: skein.v1.ClusterBackupService.RecordClusterBackup:input_type -> skein.v1.RecordClusterBackupRequest
+	37, // 48: skein.v1.ClusterBackupService.ForgetClusterBackup:input_type -> skein.v1.ForgetClusterBackupRequest
+	2,  // 49: skein.v1.ClusterBackupService.ExportImage:input_type -> skein.v1.ExportImageRequest
+	11, // 50: skein.v1.ClusterBackupService.ExportCluster:output_type -> skein.v1.ExportClusterResponse
+	9,  // 51: skein.v1.ClusterBackupService.GetBackupSecret:output_type -> skein.v1.GetBackupSecretResponse
+	11, // 52: skein.v1.ClusterBackupService.ExportClusterBlocks:output_type -> skein.v1.ExportClusterResponse
+	7,  // 53: skein.v1.ClusterBackupService.SurveyHostPaths:output_type -> skein.v1.SurveyHostPathsResponse
+	21, // 54: skein.v1.ClusterBackupService.RestoreCluster:output_type -> skein.v1.RestoreClusterResponse
+	27, // 55: skein.v1.ClusterBackupService.PutBackupSchedule:output_type -> skein.v1.PutBackupScheduleResponse
+	29, // 56: skein.v1.ClusterBackupService.ListBackupSchedules:output_type -> skein.v1.ListBackupSchedulesResponse
+	32, // 57: skein.v1.ClusterBackupService.DeleteBackupSchedule:output_type -> skein.v1.DeleteBackupScheduleResponse
+	34, // 58: skein.v1.ClusterBackupService.ResumeBackupSchedule:output_type -> skein.v1.ResumeBackupScheduleResponse
+	36, // 59: skein.v1.ClusterBackupService.RecordClusterBackup:output_type -> skein.v1.RecordClusterBackupResponse
+	38, // 60: skein.v1.ClusterBackupService.ForgetClusterBackup:output_type -> skein.v1.ForgetClusterBackupResponse
+	3,  // 61: skein.v1.ClusterBackupService.ExportImage:output_type -> skein.v1.ExportImageResponse
+	50, // [50:62] is the sub-list for method output_type
+	38, // [38:50] is the sub-list for method input_type
+	38, // [38:38] is the sub-list for extension type_name
+	38, // [38:38] is the sub-list for extension extendee
+	0,  // [0:38] is the sub-list for field type_name
 }
 
 func init() { file_skein_v1_clusterbackup_proto_init() }
@@ -3247,9 +3600,12 @@ func file_skein_v1_clusterbackup_proto_init() {
 	if File_skein_v1_clusterbackup_proto != nil {
 		return
 	}
+	file_skein_v1_backupdestination_proto_init()
 	file_skein_v1_cluster_proto_init()
 	file_skein_v1_damage_proto_init()
-	file_skein_v1_clusterbackup_proto_msgTypes[7].OneofWrappers = []any{
+	file_skein_v1_hostpath_proto_init()
+	file_skein_v1_hostrestore_proto_init()
+	file_skein_v1_clusterbackup_proto_msgTypes[9].OneofWrappers = []any{
 		(*ExportClusterResponse_Start)(nil),
 		(*ExportClusterResponse_Part)(nil),
 		(*ExportClusterResponse_Chunk)(nil),
@@ -3260,18 +3616,21 @@ func file_skein_v1_clusterbackup_proto_init() {
 		(*ExportClusterResponse_PartAbort)(nil),
 		(*ExportClusterResponse_Missing)(nil),
 		(*ExportClusterResponse_Waiting)(nil),
+		(*ExportClusterResponse_MissingPath)(nil),
+		(*ExportClusterResponse_OmittedPath)(nil),
+		(*ExportClusterResponse_Instant)(nil),
 	}
-	file_skein_v1_clusterbackup_proto_msgTypes[18].OneofWrappers = []any{}
-	file_skein_v1_clusterbackup_proto_msgTypes[20].OneofWrappers = []any{}
 	file_skein_v1_clusterbackup_proto_msgTypes[21].OneofWrappers = []any{}
-	file_skein_v1_clusterbackup_proto_msgTypes[25].OneofWrappers = []any{}
+	file_skein_v1_clusterbackup_proto_msgTypes[23].OneofWrappers = []any{}
+	file_skein_v1_clusterbackup_proto_msgTypes[24].OneofWrappers = []any{}
+	file_skein_v1_clusterbackup_proto_msgTypes[28].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_skein_v1_clusterbackup_proto_rawDesc), len(file_skein_v1_clusterbackup_proto_rawDesc)),
 			NumEnums:      2,
-			NumMessages:   35,
+			NumMessages:   38,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

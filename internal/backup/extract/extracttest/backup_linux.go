@@ -15,6 +15,7 @@ import (
 
 	"github.com/skein-dev/skein/internal/backup/blocks"
 	"github.com/skein-dev/skein/internal/backup/clusterbackup"
+	"github.com/skein-dev/skein/internal/backup/clusterbackup/fulltest"
 	"github.com/skein-dev/skein/internal/backup/grouparchive"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 	"github.com/skein-dev/skein/runtime/volume/archive"
@@ -67,14 +68,27 @@ func (g *Group) BackUp(ctx context.Context, store clusterbackup.Store, kind Kind
 		return nil, err
 	}
 
-	source := func(_ context.Context, send func(*message) error) error {
-		return g.export(send, func() ([]byte, error) {
-			sum := sha256.Sum256(file.Bytes())
-			return sum[:], send(&message{Message: &skeinv1.ExportClusterResponse_Chunk{Chunk: file.Bytes()}})
-		})
+	full := fulltest.Backup{Time: time.Now(), Recipient: key.Recipient, EncryptedKey: key.Encrypted}
+	collect := func(m *message) error {
+		full.Export = append(full.Export, m)
+		return nil
 	}
-	record, _, err := clusterbackup.Create(ctx, store, source, clusterbackup.Options{Key: key, Time: time.Now()})
-	return record, err
+	err = g.export(collect, func() ([]byte, error) {
+		return nil, collect(&message{Message: &skeinv1.ExportClusterResponse_Chunk{Chunk: file.Bytes()}})
+	})
+	if err != nil {
+		return nil, err
+	}
+	id, err := full.Write(ctx, store)
+	if err != nil {
+		return nil, err
+	}
+
+	all, err := clusterbackup.ListRecords(ctx, store)
+	if err != nil {
+		return nil, err
+	}
+	return all[slices.IndexFunc(all, func(b *clusterbackup.Listed) bool { return b.ID == id })].Record, nil
 }
 
 // BackUpBlocks writes an incremental backup. write supplies the archive of the group.

@@ -33,6 +33,9 @@ const (
 	// ClusterBackupServiceExportClusterBlocksProcedure is the procedure name of the
 	// ClusterBackupService's ExportClusterBlocks RPC.
 	ClusterBackupServiceExportClusterBlocksProcedure = "/skein.v1.ClusterBackupService/ExportClusterBlocks"
+	// ClusterBackupServiceSurveyHostPathsProcedure is the procedure name of the ClusterBackupService's
+	// SurveyHostPaths RPC.
+	ClusterBackupServiceSurveyHostPathsProcedure = "/skein.v1.ClusterBackupService/SurveyHostPaths"
 	// ClusterBackupServiceRestoreClusterProcedure is the procedure name of the ClusterBackupService's
 	// RestoreCluster RPC.
 	ClusterBackupServiceRestoreClusterProcedure = "/skein.v1.ClusterBackupService/RestoreCluster"
@@ -79,6 +82,13 @@ var (
 			StreamType: connect.StreamTypeBidi,
 			Schema:     v1.File_skein_v1_clusterbackup_proto.Services().ByName("ClusterBackupService").Methods().ByName("ExportClusterBlocks"),
 			Procedure:  ClusterBackupServiceExportClusterBlocksProcedure,
+		}
+	})
+	clusterBackupServiceSurveyHostPathsSpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     v1.File_skein_v1_clusterbackup_proto.Services().ByName("ClusterBackupService").Methods().ByName("SurveyHostPaths"),
+			Procedure:  ClusterBackupServiceSurveyHostPathsProcedure,
 		}
 	})
 	clusterBackupServiceRestoreClusterSpec = sync.OnceValue(func() connect.Spec {
@@ -141,13 +151,16 @@ var (
 
 // ClusterBackupServiceClient is a client for the skein.v1.ClusterBackupService service.
 type ClusterBackupServiceClient interface {
-	// ExportCluster streams the objects, the pushed images and the volumes, one part at a time.
+	// ExportCluster is not implemented. Releases up to 0.7.0 used it for full backups.
 	ExportCluster(context.Context, *v1.ExportClusterRequest) (ClusterBackupServiceExportClusterClientStream, error)
 	// GetBackupSecret returns the secret from which the keys of incremental backups are derived.
 	GetBackupSecret(context.Context, *v1.GetBackupSecretRequest) (*v1.GetBackupSecretResponse, error)
-	// ExportClusterBlocks is like ExportCluster, but sends images and volumes as blocks, and omits
-	// the data of the blocks that the client has. It starts when the client has closed its stream.
+	// ExportClusterBlocks streams the objects, the volumes, the host paths and the pushed images, one part
+	// at a time. It omits the data of the blocks that the client has, and starts when the client has closed
+	// its stream.
 	ExportClusterBlocks(context.Context) (ClusterBackupServiceExportClusterBlocksClientStream, error)
+	// SurveyHostPaths lists the host paths that a backup would save or leave out.
+	SurveyHostPaths(context.Context, *v1.SurveyHostPathsRequest) (*v1.SurveyHostPathsResponse, error)
 	// RestoreCluster runs one phase of a restore. The requests carry the objects of the backup.
 	RestoreCluster(context.Context) (ClusterBackupServiceRestoreClusterClientStream, error)
 	// PutBackupSchedule creates or replaces the schedule for a destination and namespace.
@@ -282,13 +295,16 @@ func (s ClusterBackupServiceExportImageClientStream) Close() error {
 
 // ClusterBackupServiceHandler is an implementation of the skein.v1.ClusterBackupService service.
 type ClusterBackupServiceHandler interface {
-	// ExportCluster streams the objects, the pushed images and the volumes, one part at a time.
+	// ExportCluster is not implemented. Releases up to 0.7.0 used it for full backups.
 	ExportCluster(context.Context, *v1.ExportClusterRequest, ClusterBackupServiceExportClusterServerStream) error
 	// GetBackupSecret returns the secret from which the keys of incremental backups are derived.
 	GetBackupSecret(context.Context, *v1.GetBackupSecretRequest) (*v1.GetBackupSecretResponse, error)
-	// ExportClusterBlocks is like ExportCluster, but sends images and volumes as blocks, and omits
-	// the data of the blocks that the client has. It starts when the client has closed its stream.
+	// ExportClusterBlocks streams the objects, the volumes, the host paths and the pushed images, one part
+	// at a time. It omits the data of the blocks that the client has, and starts when the client has closed
+	// its stream.
 	ExportClusterBlocks(context.Context, ClusterBackupServiceExportClusterBlocksServerStream) error
+	// SurveyHostPaths lists the host paths that a backup would save or leave out.
+	SurveyHostPaths(context.Context, *v1.SurveyHostPathsRequest) (*v1.SurveyHostPathsResponse, error)
 	// RestoreCluster runs one phase of a restore. The requests carry the objects of the backup.
 	RestoreCluster(context.Context, ClusterBackupServiceRestoreClusterServerStream) (*v1.RestoreClusterResponse, error)
 	// PutBackupSchedule creates or replaces the schedule for a destination and namespace.
@@ -314,6 +330,7 @@ func RegisterClusterBackupServiceHandler(server *connect.Server, svc ClusterBack
 		connect.Method{Spec: clusterBackupServiceExportClusterSpec(), Handler: adapter.exportCluster},
 		connect.Method{Spec: clusterBackupServiceGetBackupSecretSpec(), Handler: adapter.getBackupSecret},
 		connect.Method{Spec: clusterBackupServiceExportClusterBlocksSpec(), Handler: adapter.exportClusterBlocks},
+		connect.Method{Spec: clusterBackupServiceSurveyHostPathsSpec(), Handler: adapter.surveyHostPaths},
 		connect.Method{Spec: clusterBackupServiceRestoreClusterSpec(), Handler: adapter.restoreCluster},
 		connect.Method{Spec: clusterBackupServicePutBackupScheduleSpec(), Handler: adapter.putBackupSchedule},
 		connect.Method{Spec: clusterBackupServiceListBackupSchedulesSpec(), Handler: adapter.listBackupSchedules},
@@ -412,6 +429,10 @@ func (UnimplementedClusterBackupServiceHandler) ExportClusterBlocks(context.Cont
 	return connect.NewError(connect.CodeUnimplemented, "skein.v1.ClusterBackupService.ExportClusterBlocks is not implemented")
 }
 
+func (UnimplementedClusterBackupServiceHandler) SurveyHostPaths(context.Context, *v1.SurveyHostPathsRequest) (*v1.SurveyHostPathsResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, "skein.v1.ClusterBackupService.SurveyHostPaths is not implemented")
+}
+
 func (UnimplementedClusterBackupServiceHandler) RestoreCluster(context.Context, ClusterBackupServiceRestoreClusterServerStream) (*v1.RestoreClusterResponse, error) {
 	return nil, connect.NewError(connect.CodeUnimplemented, "skein.v1.ClusterBackupService.RestoreCluster is not implemented")
 }
@@ -470,6 +491,14 @@ func (c *clusterBackupServiceClient) ExportClusterBlocks(ctx context.Context) (C
 		return ClusterBackupServiceExportClusterBlocksClientStream{}, err
 	}
 	return ClusterBackupServiceExportClusterBlocksClientStream{stream: stream}, nil
+}
+
+func (c *clusterBackupServiceClient) SurveyHostPaths(ctx context.Context, req *v1.SurveyHostPathsRequest) (*v1.SurveyHostPathsResponse, error) {
+	var res v1.SurveyHostPathsResponse
+	if err := c.client.CallUnary(ctx, clusterBackupServiceSurveyHostPathsSpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
 }
 
 func (c *clusterBackupServiceClient) RestoreCluster(ctx context.Context) (ClusterBackupServiceRestoreClusterClientStream, error) {
@@ -560,6 +589,18 @@ func (h clusterBackupServiceHandler) getBackupSecret(ctx context.Context, _ conn
 
 func (h clusterBackupServiceHandler) exportClusterBlocks(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
 	return h.svc.ExportClusterBlocks(ctx, ClusterBackupServiceExportClusterBlocksServerStream{stream: stream})
+}
+
+func (h clusterBackupServiceHandler) surveyHostPaths(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req v1.SurveyHostPathsRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.SurveyHostPaths(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
 }
 
 func (h clusterBackupServiceHandler) restoreCluster(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {

@@ -1,0 +1,135 @@
+package clusterbackup
+
+import (
+	"slices"
+
+	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
+)
+
+// PathMember is the name of the only member in the archive of a host path.
+const PathMember = "path"
+
+// StagingPrefix starts the name of a directory in which a restore writes a host path. Backups skip it.
+const StagingPrefix = ".skein-restore-"
+
+// A SavedPath describes a file or directory of a node. Its part is the tar file of a group whose only
+// member is PathMember. A directory's contents are under data/, and a single file is data/BASENAME.
+//
+// A path is on one file system. No two saved paths share a file, but one can be below another, whose
+// Skipped then lists it. If Path is or passes a symbolic link, the part has the files of its target.
+type SavedPath struct {
+	Node string `json:"node"`
+	Path string `json:"path"` // absolute and clean
+	File bool   `json:"file,omitempty"`
+	// Bytes is the total size of the files, without holes.
+	Bytes int64 `json:"bytes"`
+	// MountPoint is where the file system with the path was mounted. It is "/" for the root disk.
+	MountPoint string `json:"mountPoint"`
+
+	// Parents describes the directories above Path, from the top, without the root.
+	Parents []Directory `json:"parents,omitempty"`
+
+	Uses []PathUse `json:"uses"`
+
+	// Exclude has the patterns of the files that were left out; see package exclude.
+	Exclude []string `json:"exclude,omitempty"`
+	// Skipped has the other absolute paths below Path that were left out, such as mount points and
+	// destinations of backups. They are bytes, because they need not be UTF-8.
+	Skipped [][]byte `json:"skipped,omitempty"`
+}
+
+// A Directory has the owner and the permissions of a directory.
+type Directory struct {
+	UID  uint32 `json:"uid"`
+	GID  uint32 `json:"gid"`
+	Mode uint32 `json:"mode"`
+}
+
+// A PathUse is a reason to save a path: a project mounts it, or was read from it.
+type PathUse struct {
+	Namespace string `json:"namespace"`
+	// Path is absolute. It is the saved path, or is below it, or above it on another file system.
+	Path     string `json:"path"`
+	Name     string `json:"name"` // as the user would write Path in the Compose file, such as ./data
+	ReadOnly bool   `json:"readOnly,omitempty"`
+	Source   bool   `json:"source,omitempty"` // the project was read from the file, and does not mount it
+}
+
+// Namespaces returns the sorted namespaces that use the path.
+func (p *SavedPath) Namespaces() (names []string) {
+	for _, use := range p.Uses {
+		names = append(names, use.Namespace)
+	}
+	return sortedSet(names)
+}
+
+// String names the path and its node.
+func (p *SavedPath) String() string { return p.Path + " on " + p.Node }
+
+// An UnsavedPath is a host path that a backup lacks.
+type UnsavedPath struct {
+	Node   string    `json:"node"`
+	Path   string    `json:"path"`
+	Uses   []PathUse `json:"uses"`
+	Reason string    `json:"reason"`
+	Hint   string    `json:"hint,omitempty"`
+	// Undecided means that the path is left out for its size, until the user includes or excludes it.
+	Undecided bool `json:"undecided,omitempty"`
+}
+
+// String names the path and its node.
+func (p *UnsavedPath) String() string { return p.Path + " on " + p.Node }
+
+// Paths returns the host paths that the backup has.
+func (c *Contents) Paths() (paths []*SavedPath) {
+	for _, part := range c.Of(HostPath) {
+		paths = append(paths, part.Path)
+	}
+	return paths
+}
+
+// HashPath returns the form in which the record lists a host path. It has the form of HashClaim.
+func (r *Record) HashPath(node, path string) string {
+	return r.hash("") + "/" + r.hash(node+":"+path)
+}
+
+// hashPaths returns the lists for Record.Paths and Record.MissingPaths.
+func (r *Record) hashPaths(c *Contents) (saved, missing []string) {
+	for _, p := range c.Paths() {
+		saved = append(saved, r.HashPath(p.Node, p.Path))
+	}
+	for _, p := range c.MissingPaths {
+		missing = append(missing, r.HashPath(p.Node, p.Path))
+	}
+	return sortedSet(saved), sortedSet(missing)
+}
+
+// describesPaths reports whether exactly the parts of kind HostPath have a SavedPath.
+func (c *Contents) describesPaths() bool {
+	return !slices.ContainsFunc(c.Parts, func(p Part) bool { return (p.Kind == HostPath) != (p.Path != nil) })
+}
+
+func savedPathOf(m *skeinv1.SavedHostPath) *SavedPath {
+	var parents []Directory
+	for _, dir := range m.GetParents() {
+		parents = append(parents, Directory{UID: dir.GetUid(), GID: dir.GetGid(), Mode: dir.GetMode()})
+	}
+
+	return &SavedPath{
+		Node: m.GetNode(), Path: m.GetPath(), File: m.GetFile(), Bytes: m.GetBytes(), MountPoint: m.GetMountPoint(),
+		Parents: parents, Uses: usesOf(m.GetUses()), Exclude: m.GetExclude(), Skipped: m.GetSkipped(),
+	}
+}
+
+func unsavedPathOf(m *skeinv1.UnsavedHostPath) UnsavedPath {
+	return UnsavedPath{
+		Node: m.GetNode(), Path: m.GetPath(), Uses: usesOf(m.GetUses()), Reason: m.GetReason(), Hint: m.GetHint(), Undecided: m.GetUndecided(),
+	}
+}
+
+func usesOf(list []*skeinv1.HostPathUse) (uses []PathUse) {
+	for _, m := range list {
+		uses = append(uses, PathUse{Namespace: m.GetNamespace(), Path: m.GetPath(), Name: m.GetName(), ReadOnly: m.GetReadOnly(), Source: m.GetSource()})
+	}
+	return uses
+}
