@@ -22,6 +22,7 @@ import (
 	"github.com/skein-dev/skein/agent/node/images"
 	"github.com/skein-dev/skein/agent/node/maintenance"
 	"github.com/skein-dev/skein/agent/observe/history"
+	"github.com/skein-dev/skein/agent/volume/hostrestore"
 	"github.com/skein-dev/skein/internal/docker/dockerproject"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 	"github.com/skein-dev/skein/runtime/disk"
@@ -44,6 +45,7 @@ type nodeGroup struct {
 	maintenance *maintenance.Host
 	discovery   *dockersocket.Server
 	dockerGuard *dockerguard.Guard
+	hostRestore *hostrestore.Restorer
 }
 
 func newNode(cfg *Config, disks disks, cluster *clusterGroup, runtime *runtimeGroup, network *networkGroup, volume *volumeGroup,
@@ -61,6 +63,10 @@ func newNode(cfg *Config, disks disks, cluster *clusterGroup, runtime *runtimeGr
 	g.maintenance = g.newMaintenanceHost(hostInfo.Info.BootID)
 	g.discovery = g.newDiscovery()
 	g.dockerGuard = g.newDockerGuard()
+	g.hostRestore, err = g.openHostRestore()
+	if err != nil {
+		return nil, err
+	}
 	g.Node = g.newPodRunner(hostInfo, archive)
 	g.announceImageRebuild()
 	return g, nil
@@ -68,7 +74,7 @@ func newNode(cfg *Config, disks disks, cluster *clusterGroup, runtime *runtimeGr
 
 // run runs all components but the maintenance host, which starts with the API.
 func (g *nodeGroup) run(ctx context.Context) error {
-	return together(g.Run, g.dockerGuard.Run, g.discovery.Run, g.followPodConfig)(ctx)
+	return together(g.Run, g.dockerGuard.Run, g.discovery.Run, g.hostRestore.Run, g.followPodConfig)(ctx)
 }
 
 func (g *nodeGroup) newPodRunner(hostInfo containerspec.Machine, archive *history.History) *node.Node {
@@ -98,6 +104,7 @@ func (g *nodeGroup) newPodRunner(hostInfo containerspec.Machine, archive *histor
 		FirewallStatus:  g.network.firewallStatus(),
 		Records:         filepath.Join(g.cfg.DataDir, "records"),
 		HostData:        filepath.Join(g.cfg.DataDir, "host-paths.json"),
+		CheckHostMount:  g.hostRestore.CheckMount,
 		LogFiles:        logfiles.New(logfiles.Config{Root: logfiles.Root, Records: logfiles.Records(g.cfg.DataDir), Logs: g.runtime.driver.Logs, Logger: g.cfg.Logger}),
 		Resolv:          g.cfg.Host.Resolv,
 		Network:         podNetwork{g.network.dataplane, g.cluster.Cluster},
@@ -105,6 +112,15 @@ func (g *nodeGroup) newPodRunner(hostInfo containerspec.Machine, archive *histor
 		RouterStatus:    g.network.routing,
 		LogArchive:      archive,
 		Listeners:       g.runtime.podListeners(),
+	})
+}
+
+// openHostRestore returns the writer of restored host paths. It calls the node only once it runs.
+func (g *nodeGroup) openHostRestore() (*hostrestore.Restorer, error) {
+	return hostrestore.Open(hostrestore.Config{
+		Journal: filepath.Join(g.cfg.DataDir, "host-restores.json"), DataDir: g.cfg.DataDir, Now: g.cfg.Host.Now, Logger: g.cfg.Logger,
+		Switched: func(isNew func(string) bool) { g.ForgetHostPaths(isNew) },
+		Released: func() { g.RetryMounts() },
 	})
 }
 

@@ -75,10 +75,16 @@ func (w *podWorker) hostPathOf(pod *corev1.Pod, v *corev1.Volume) string {
 	return bound.Manual.Path
 }
 
-// mountHost calls mount for a container's host path, unless that would create a required path, or
-// replace files that have vanished.
+// mountHost calls mount for a container's host path, unless that is being restored, or the mount would
+// create a required path or replace files that have vanished.
 func (w *podWorker) mountHost(pod *corev1.Pod, id container.ID, source string, kind volume.HostType, mount func() (string, error)) (string, error) {
 	clean := path.Clean(source)
+	if check := w.node.cfg.CheckHostMount; check != nil {
+		if err := check(clean); err != nil {
+			return "", err
+		}
+	}
+
 	tracker := w.node.hostData
 	w.observeHostPath(pod, clean)
 
@@ -127,6 +133,15 @@ func (w *podWorker) observeHostPath(pod *corev1.Pod, name string) {
 // VanishedHostPath returns a path in a directory, or the directory itself, that had files and has
 // vanished. It returns "" if there is none.
 func (n *Node) VanishedHostPath(dir string) string { return n.hostData.FindVanished(dir, n.cfg.Now()) }
+
+// ExpectHostPath keeps containers from starting on a path while that has no files.
+func (n *Node) ExpectHostPath(path string) { n.hostData.Expect(path, n.cfg.Now()) }
+
+// ForgetHostPaths accepts the present files of the paths that match, which a restore has written.
+func (n *Node) ForgetHostPaths(match func(path string) bool) { n.hostData.Forget(match) }
+
+// RetryMounts ends the backoff of the containers that wait for a host path.
+func (n *Node) RetryMounts() { n.podConfig.Changed.Notify() }
 
 func isMissing(name string) bool {
 	_, err := os.Stat(name)

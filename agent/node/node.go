@@ -131,6 +131,7 @@ type Config struct {
 	LogArchive      LogArchive               // if nil, logs are deleted with their containers
 	Records         string                   // directory for Pod records; if empty, they are kept in memory
 	HostData        string                   // file for the records of host paths; if empty, they are kept in memory
+	CheckHostMount  func(path string) error  // refuses a host path that is being restored; may be nil
 	Logger          *slog.Logger
 }
 

@@ -12,6 +12,7 @@ import (
 	"io/fs"
 	"log/slog"
 	"maps"
+	"math"
 	"os"
 	"reflect"
 	"slices"
@@ -145,6 +146,36 @@ func (t *Tracker) Accept(path string, until int64) {
 			*r = record{}
 		}
 	})
+}
+
+// lostData stands for the files of a path that this node has never had.
+var lostData = identity{Inode: math.MaxUint64}
+
+// Expect records that a path had files on another host, so it has vanished unless it has some here.
+func (t *Tracker) Expect(path string, now time.Time) {
+	if !Tracks(path) {
+		return
+	}
+
+	t.update(path, func(r *record) {
+		if r.Data == (identity{}) {
+			*r = record{Data: lostData}
+		}
+	})
+	t.Observe(path, now)
+}
+
+// Forget removes the records of the paths that match, because their files have been replaced on purpose.
+func (t *Tracker) Forget(match func(path string) bool) {
+	t.mu.Lock()
+	paths := slices.Collect(maps.Keys(t.state.Paths))
+	t.mu.Unlock()
+
+	for _, path := range paths {
+		if match(path) {
+			t.update(path, func(r *record) { *r = record{} })
+		}
+	}
 }
 
 // HasVanished reports whether a path lacked its files when it was last observed.

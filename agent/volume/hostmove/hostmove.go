@@ -169,7 +169,7 @@ func (m Move) Export(ctx context.Context, w io.Writer, now time.Time) (err error
 		return err
 	}
 
-	if err := checkUnused(m.Aside, m.Path); err != nil {
+	if err := CheckUnused(m.Aside, m.Path); err != nil {
 		return err
 	}
 	after, err := scan(ctx, m.Aside)
@@ -183,7 +183,7 @@ func (m Move) setAside() error {
 	if exists(m.Aside) {
 		return nil
 	}
-	if err := checkUnused(m.Path, m.Path); err != nil {
+	if err := CheckUnused(m.Path, m.Path); err != nil {
 		return err
 	}
 	return rename(m.Path, m.Aside)

@@ -11,9 +11,9 @@ import (
 	"github.com/moby/sys/mountinfo"
 )
 
-// checkUnused returns an error if a container mounts a part of path, or a process has one of its files open
+// CheckUnused returns an error if a container mounts a part of path, or a process has one of its files open
 // for writing. name is the path as the user knows it. Processes that exit meanwhile do not count.
-func checkUnused(path, name string) error {
+func CheckUnused(path, name string) error {
 	place, err := locate(path)
 	if err != nil {
 		return err

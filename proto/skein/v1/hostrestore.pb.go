@@ -21,16 +21,596 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
+type RestorePathsRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	Start *RestorePathsStart     `protobuf:"bytes,1,opt,name=start,proto3" json:"start,omitempty"`
+	// A transfer is followed by the chunks of the path's archive, and then by end. Its response may precede
+	// the end.
+	Transfer *PathTransfer `protobuf:"bytes,2,opt,name=transfer,proto3" json:"transfer,omitempty"`
+	Chunk    []byte        `protobuf:"bytes,3,opt,name=chunk,proto3" json:"chunk,omitempty"`
+	End      bool          `protobuf:"varint,4,opt,name=end,proto3" json:"end,omitempty"`
+	// Keeps containers from mounting the staged paths. The client then passes the Pods of the response to
+	// RESTORE_PHASE_PREPARE.
+	Hold          bool        `protobuf:"varint,5,opt,name=hold,proto3" json:"hold,omitempty"`
+	Switch        *PathSwitch `protobuf:"bytes,6,opt,name=switch,proto3" json:"switch,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RestorePathsRequest) Reset() {
+	*x = RestorePathsRequest{}
+	mi := &file_skein_v1_hostrestore_proto_msgTypes[0]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RestorePathsRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RestorePathsRequest) ProtoMessage() {}
+
+func (x *RestorePathsRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_skein_v1_hostrestore_proto_msgTypes[0]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RestorePathsRequest.ProtoReflect.Descriptor instead.
+func (*RestorePathsRequest) Descriptor() ([]byte, []int) {
+	return file_skein_v1_hostrestore_proto_rawDescGZIP(), []int{0}
+}
+
+func (x *RestorePathsRequest) GetStart() *RestorePathsStart {
+	if x != nil {
+		return x.Start
+	}
+	return nil
+}
+
+func (x *RestorePathsRequest) GetTransfer() *PathTransfer {
+	if x != nil {
+		return x.Transfer
+	}
+	return nil
+}
+
+func (x *RestorePathsRequest) GetChunk() []byte {
+	if x != nil {
+		return x.Chunk
+	}
+	return nil
+}
+
+func (x *RestorePathsRequest) GetEnd() bool {
+	if x != nil {
+		return x.End
+	}
+	return false
+}
+
+func (x *RestorePathsRequest) GetHold() bool {
+	if x != nil {
+		return x.Hold
+	}
+	return false
+}
+
+func (x *RestorePathsRequest) GetSwitch() *PathSwitch {
+	if x != nil {
+		return x.Switch
+	}
+	return nil
+}
+
+type RestorePathsStart struct {
+	state       protoimpl.MessageState `protogen:"open.v1"`
+	Node        string                 `protobuf:"bytes,1,opt,name=node,proto3" json:"node,omitempty"`
+	BackupId    string                 `protobuf:"bytes,2,opt,name=backup_id,json=backupId,proto3" json:"backup_id,omitempty"`
+	Paths       []*SavedHostPath       `protobuf:"bytes,3,rep,name=paths,proto3" json:"paths,omitempty"`
+	Directories map[string]string      `protobuf:"bytes,4,rep,name=directories,proto3" json:"directories,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"` // as in HostRestorePlan
+	// Mounted paths whose files the backup lacks. After the switch, no container starts on an empty one.
+	Lacking       []string `protobuf:"bytes,5,rep,name=lacking,proto3" json:"lacking,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RestorePathsStart) Reset() {
+	*x = RestorePathsStart{}
+	mi := &file_skein_v1_hostrestore_proto_msgTypes[1]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RestorePathsStart) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RestorePathsStart) ProtoMessage() {}
+
+func (x *RestorePathsStart) ProtoReflect() protoreflect.Message {
+	mi := &file_skein_v1_hostrestore_proto_msgTypes[1]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RestorePathsStart.ProtoReflect.Descriptor instead.
+func (*RestorePathsStart) Descriptor() ([]byte, []int) {
+	return file_skein_v1_hostrestore_proto_rawDescGZIP(), []int{1}
+}
+
+func (x *RestorePathsStart) GetNode() string {
+	if x != nil {
+		return x.Node
+	}
+	return ""
+}
+
+func (x *RestorePathsStart) GetBackupId() string {
+	if x != nil {
+		return x.BackupId
+	}
+	return ""
+}
+
+func (x *RestorePathsStart) GetPaths() []*SavedHostPath {
+	if x != nil {
+		return x.Paths
+	}
+	return nil
+}
+
+func (x *RestorePathsStart) GetDirectories() map[string]string {
+	if x != nil {
+		return x.Directories
+	}
+	return nil
+}
+
+func (x *RestorePathsStart) GetLacking() []string {
+	if x != nil {
+		return x.Lacking
+	}
+	return nil
+}
+
+type PathTransfer struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Index         int32                  `protobuf:"varint,1,opt,name=index,proto3" json:"index,omitempty"`     // in RestorePathsStart.paths
+	Compare       bool                   `protobuf:"varint,2,opt,name=compare,proto3" json:"compare,omitempty"` // write nothing, and report whether the path has the archive's files
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *PathTransfer) Reset() {
+	*x = PathTransfer{}
+	mi := &file_skein_v1_hostrestore_proto_msgTypes[2]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *PathTransfer) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*PathTransfer) ProtoMessage() {}
+
+func (x *PathTransfer) ProtoReflect() protoreflect.Message {
+	mi := &file_skein_v1_hostrestore_proto_msgTypes[2]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use PathTransfer.ProtoReflect.Descriptor instead.
+func (*PathTransfer) Descriptor() ([]byte, []int) {
+	return file_skein_v1_hostrestore_proto_rawDescGZIP(), []int{2}
+}
+
+func (x *PathTransfer) GetIndex() int32 {
+	if x != nil {
+		return x.Index
+	}
+	return 0
+}
+
+func (x *PathTransfer) GetCompare() bool {
+	if x != nil {
+		return x.Compare
+	}
+	return false
+}
+
+type PathSwitch struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Replace       bool                   `protobuf:"varint,1,opt,name=replace,proto3" json:"replace,omitempty"` // set existing files aside, instead of failing
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *PathSwitch) Reset() {
+	*x = PathSwitch{}
+	mi := &file_skein_v1_hostrestore_proto_msgTypes[3]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *PathSwitch) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*PathSwitch) ProtoMessage() {}
+
+func (x *PathSwitch) ProtoReflect() protoreflect.Message {
+	mi := &file_skein_v1_hostrestore_proto_msgTypes[3]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use PathSwitch.ProtoReflect.Descriptor instead.
+func (*PathSwitch) Descriptor() ([]byte, []int) {
+	return file_skein_v1_hostrestore_proto_rawDescGZIP(), []int{3}
+}
+
+func (x *PathSwitch) GetReplace() bool {
+	if x != nil {
+		return x.Replace
+	}
+	return false
+}
+
+type RestorePathsResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	States        []*HostPathState       `protobuf:"bytes,1,rep,name=states,proto3" json:"states,omitempty"`                                                                                               // answers start, in the order of its paths
+	Empty         []string               `protobuf:"bytes,2,rep,name=empty,proto3" json:"empty,omitempty"`                                                                                                 // answers start; those of its lacking paths that have no files
+	Equal         bool                   `protobuf:"varint,3,opt,name=equal,proto3" json:"equal,omitempty"`                                                                                                // answers a comparison
+	Staged        *StagedHostPath        `protobuf:"bytes,4,opt,name=staged,proto3" json:"staged,omitempty"`                                                                                               // answers any other transfer
+	Pods          []*HostPathPod         `protobuf:"bytes,5,rep,name=pods,proto3" json:"pods,omitempty"`                                                                                                   // answers hold; they must stop before the switch
+	SetAside      map[string]string      `protobuf:"bytes,6,rep,name=set_aside,json=setAside,proto3" json:"set_aside,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"` // answers switch; the new names of the previous files, by path
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RestorePathsResponse) Reset() {
+	*x = RestorePathsResponse{}
+	mi := &file_skein_v1_hostrestore_proto_msgTypes[4]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RestorePathsResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RestorePathsResponse) ProtoMessage() {}
+
+func (x *RestorePathsResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_skein_v1_hostrestore_proto_msgTypes[4]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RestorePathsResponse.ProtoReflect.Descriptor instead.
+func (*RestorePathsResponse) Descriptor() ([]byte, []int) {
+	return file_skein_v1_hostrestore_proto_rawDescGZIP(), []int{4}
+}
+
+func (x *RestorePathsResponse) GetStates() []*HostPathState {
+	if x != nil {
+		return x.States
+	}
+	return nil
+}
+
+func (x *RestorePathsResponse) GetEmpty() []string {
+	if x != nil {
+		return x.Empty
+	}
+	return nil
+}
+
+func (x *RestorePathsResponse) GetEqual() bool {
+	if x != nil {
+		return x.Equal
+	}
+	return false
+}
+
+func (x *RestorePathsResponse) GetStaged() *StagedHostPath {
+	if x != nil {
+		return x.Staged
+	}
+	return nil
+}
+
+func (x *RestorePathsResponse) GetPods() []*HostPathPod {
+	if x != nil {
+		return x.Pods
+	}
+	return nil
+}
+
+func (x *RestorePathsResponse) GetSetAside() map[string]string {
+	if x != nil {
+		return x.SetAside
+	}
+	return nil
+}
+
+// HostPathState describes a path before its restore.
+type HostPathState struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	RealPath      string                 `protobuf:"bytes,1,opt,name=real_path,json=realPath,proto3" json:"real_path,omitempty"`       // without symbolic links
+	MountPoint    string                 `protobuf:"bytes,2,opt,name=mount_point,json=mountPoint,proto3" json:"mount_point,omitempty"` // of the file system that would get the files
+	HasFiles      bool                   `protobuf:"varint,3,opt,name=has_files,json=hasFiles,proto3" json:"has_files,omitempty"`
+	Restored      bool                   `protobuf:"varint,4,opt,name=restored,proto3" json:"restored,omitempty"`                               // an earlier restore of the same backup has filled it
+	LacksDisk     bool                   `protobuf:"varint,5,opt,name=lacks_disk,json=lacksDisk,proto3" json:"lacks_disk,omitempty"`            // it was on a disk of its own, which is not mounted
+	InSystemTree  bool                   `protobuf:"varint,6,opt,name=in_system_tree,json=inSystemTree,proto3" json:"in_system_tree,omitempty"` // it is below /etc or the like, as is the directory that the backup names for its project
+	Claim         string                 `protobuf:"bytes,7,opt,name=claim,proto3" json:"claim,omitempty"`                                      // NAMESPACE/NAME of the claim into which the path has been converted, if any
+	Pods          []*HostPathPod         `protobuf:"bytes,8,rep,name=pods,proto3" json:"pods,omitempty"`                                        // those that a switch would stop
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *HostPathState) Reset() {
+	*x = HostPathState{}
+	mi := &file_skein_v1_hostrestore_proto_msgTypes[5]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *HostPathState) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*HostPathState) ProtoMessage() {}
+
+func (x *HostPathState) ProtoReflect() protoreflect.Message {
+	mi := &file_skein_v1_hostrestore_proto_msgTypes[5]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use HostPathState.ProtoReflect.Descriptor instead.
+func (*HostPathState) Descriptor() ([]byte, []int) {
+	return file_skein_v1_hostrestore_proto_rawDescGZIP(), []int{5}
+}
+
+func (x *HostPathState) GetRealPath() string {
+	if x != nil {
+		return x.RealPath
+	}
+	return ""
+}
+
+func (x *HostPathState) GetMountPoint() string {
+	if x != nil {
+		return x.MountPoint
+	}
+	return ""
+}
+
+func (x *HostPathState) GetHasFiles() bool {
+	if x != nil {
+		return x.HasFiles
+	}
+	return false
+}
+
+func (x *HostPathState) GetRestored() bool {
+	if x != nil {
+		return x.Restored
+	}
+	return false
+}
+
+func (x *HostPathState) GetLacksDisk() bool {
+	if x != nil {
+		return x.LacksDisk
+	}
+	return false
+}
+
+func (x *HostPathState) GetInSystemTree() bool {
+	if x != nil {
+		return x.InSystemTree
+	}
+	return false
+}
+
+func (x *HostPathState) GetClaim() string {
+	if x != nil {
+		return x.Claim
+	}
+	return ""
+}
+
+func (x *HostPathState) GetPods() []*HostPathPod {
+	if x != nil {
+		return x.Pods
+	}
+	return nil
+}
+
+// HostPathPod is a Pod that uses a host path.
+type HostPathPod struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Namespace     string                 `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"`
+	Name          string                 `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
+	Uid           string                 `protobuf:"bytes,3,opt,name=uid,proto3" json:"uid,omitempty"`
+	Writes        bool                   `protobuf:"varint,4,opt,name=writes,proto3" json:"writes,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *HostPathPod) Reset() {
+	*x = HostPathPod{}
+	mi := &file_skein_v1_hostrestore_proto_msgTypes[6]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *HostPathPod) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*HostPathPod) ProtoMessage() {}
+
+func (x *HostPathPod) ProtoReflect() protoreflect.Message {
+	mi := &file_skein_v1_hostrestore_proto_msgTypes[6]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use HostPathPod.ProtoReflect.Descriptor instead.
+func (*HostPathPod) Descriptor() ([]byte, []int) {
+	return file_skein_v1_hostrestore_proto_rawDescGZIP(), []int{6}
+}
+
+func (x *HostPathPod) GetNamespace() string {
+	if x != nil {
+		return x.Namespace
+	}
+	return ""
+}
+
+func (x *HostPathPod) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *HostPathPod) GetUid() string {
+	if x != nil {
+		return x.Uid
+	}
+	return ""
+}
+
+func (x *HostPathPod) GetWrites() bool {
+	if x != nil {
+		return x.Writes
+	}
+	return false
+}
+
+type StagedHostPath struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Files         int64                  `protobuf:"varint,1,opt,name=files,proto3" json:"files,omitempty"`
+	Bytes         int64                  `protobuf:"varint,2,opt,name=bytes,proto3" json:"bytes,omitempty"`
+	Notices       []string               `protobuf:"bytes,3,rep,name=notices,proto3" json:"notices,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *StagedHostPath) Reset() {
+	*x = StagedHostPath{}
+	mi := &file_skein_v1_hostrestore_proto_msgTypes[7]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *StagedHostPath) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*StagedHostPath) ProtoMessage() {}
+
+func (x *StagedHostPath) ProtoReflect() protoreflect.Message {
+	mi := &file_skein_v1_hostrestore_proto_msgTypes[7]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use StagedHostPath.ProtoReflect.Descriptor instead.
+func (*StagedHostPath) Descriptor() ([]byte, []int) {
+	return file_skein_v1_hostrestore_proto_rawDescGZIP(), []int{7}
+}
+
+func (x *StagedHostPath) GetFiles() int64 {
+	if x != nil {
+		return x.Files
+	}
+	return 0
+}
+
+func (x *StagedHostPath) GetBytes() int64 {
+	if x != nil {
+		return x.Bytes
+	}
+	return 0
+}
+
+func (x *StagedHostPath) GetNotices() []string {
+	if x != nil {
+		return x.Notices
+	}
+	return nil
+}
+
 // HostRestoreOptions describes the nodes and host paths of a restore.
 type HostRestoreOptions struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
+	state     protoimpl.MessageState `protogen:"open.v1"`
+	Nodes     []string               `protobuf:"bytes,1,rep,name=nodes,proto3" json:"nodes,omitempty"`                          // the nodes that replace lost ones, each as NEW or OLD=NEW
+	PathNodes []string               `protobuf:"bytes,2,rep,name=path_nodes,json=pathNodes,proto3" json:"path_nodes,omitempty"` // the nodes of the backup that have host paths in scope
+	// These fields are set for RESTORE_PHASE_PREPARE.
+	SwitchedPaths []string       `protobuf:"bytes,3,rep,name=switched_paths,json=switchedPaths,proto3" json:"switched_paths,omitempty"`
+	Stop          []*HostPathPod `protobuf:"bytes,4,rep,name=stop,proto3" json:"stop,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *HostRestoreOptions) Reset() {
 	*x = HostRestoreOptions{}
-	mi := &file_skein_v1_hostrestore_proto_msgTypes[0]
+	mi := &file_skein_v1_hostrestore_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -42,7 +622,7 @@ func (x *HostRestoreOptions) String() string {
 func (*HostRestoreOptions) ProtoMessage() {}
 
 func (x *HostRestoreOptions) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_hostrestore_proto_msgTypes[0]
+	mi := &file_skein_v1_hostrestore_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -55,19 +635,52 @@ func (x *HostRestoreOptions) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HostRestoreOptions.ProtoReflect.Descriptor instead.
 func (*HostRestoreOptions) Descriptor() ([]byte, []int) {
-	return file_skein_v1_hostrestore_proto_rawDescGZIP(), []int{0}
+	return file_skein_v1_hostrestore_proto_rawDescGZIP(), []int{8}
+}
+
+func (x *HostRestoreOptions) GetNodes() []string {
+	if x != nil {
+		return x.Nodes
+	}
+	return nil
+}
+
+func (x *HostRestoreOptions) GetPathNodes() []string {
+	if x != nil {
+		return x.PathNodes
+	}
+	return nil
+}
+
+func (x *HostRestoreOptions) GetSwitchedPaths() []string {
+	if x != nil {
+		return x.SwitchedPaths
+	}
+	return nil
+}
+
+func (x *HostRestoreOptions) GetStop() []*HostPathPod {
+	if x != nil {
+		return x.Stop
+	}
+	return nil
 }
 
 // HostRestorePlan is what a restore does with the nodes and host paths of a backup.
 type HostRestorePlan struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
+	Nodes         map[string]string      `protobuf:"bytes,1,rep,name=nodes,proto3" json:"nodes,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`             // the replacements, by the name in the backup
+	Namespaces    []string               `protobuf:"bytes,2,rep,name=namespaces,proto3" json:"namespaces,omitempty"`                                                                             // those that are restored
+	Projects      []string               `protobuf:"bytes,3,rep,name=projects,proto3" json:"projects,omitempty"`                                                                                 // those of them that have a Compose project
+	Directories   map[string]string      `protobuf:"bytes,4,rep,name=directories,proto3" json:"directories,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"` // of the projects in place, by namespace
+	Mounts        []*HostPathMount       `protobuf:"bytes,5,rep,name=mounts,proto3" json:"mounts,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *HostRestorePlan) Reset() {
 	*x = HostRestorePlan{}
-	mi := &file_skein_v1_hostrestore_proto_msgTypes[1]
+	mi := &file_skein_v1_hostrestore_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -79,7 +692,7 @@ func (x *HostRestorePlan) String() string {
 func (*HostRestorePlan) ProtoMessage() {}
 
 func (x *HostRestorePlan) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_hostrestore_proto_msgTypes[1]
+	mi := &file_skein_v1_hostrestore_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -92,16 +705,182 @@ func (x *HostRestorePlan) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HostRestorePlan.ProtoReflect.Descriptor instead.
 func (*HostRestorePlan) Descriptor() ([]byte, []int) {
-	return file_skein_v1_hostrestore_proto_rawDescGZIP(), []int{1}
+	return file_skein_v1_hostrestore_proto_rawDescGZIP(), []int{9}
+}
+
+func (x *HostRestorePlan) GetNodes() map[string]string {
+	if x != nil {
+		return x.Nodes
+	}
+	return nil
+}
+
+func (x *HostRestorePlan) GetNamespaces() []string {
+	if x != nil {
+		return x.Namespaces
+	}
+	return nil
+}
+
+func (x *HostRestorePlan) GetProjects() []string {
+	if x != nil {
+		return x.Projects
+	}
+	return nil
+}
+
+func (x *HostRestorePlan) GetDirectories() map[string]string {
+	if x != nil {
+		return x.Directories
+	}
+	return nil
+}
+
+func (x *HostRestorePlan) GetMounts() []*HostPathMount {
+	if x != nil {
+		return x.Mounts
+	}
+	return nil
+}
+
+// HostPathMount is a host path of a restored workload.
+type HostPathMount struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Workload      *ObjectRef             `protobuf:"bytes,1,opt,name=workload,proto3" json:"workload,omitempty"`
+	Path          string                 `protobuf:"bytes,2,opt,name=path,proto3" json:"path,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *HostPathMount) Reset() {
+	*x = HostPathMount{}
+	mi := &file_skein_v1_hostrestore_proto_msgTypes[10]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *HostPathMount) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*HostPathMount) ProtoMessage() {}
+
+func (x *HostPathMount) ProtoReflect() protoreflect.Message {
+	mi := &file_skein_v1_hostrestore_proto_msgTypes[10]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use HostPathMount.ProtoReflect.Descriptor instead.
+func (*HostPathMount) Descriptor() ([]byte, []int) {
+	return file_skein_v1_hostrestore_proto_rawDescGZIP(), []int{10}
+}
+
+func (x *HostPathMount) GetWorkload() *ObjectRef {
+	if x != nil {
+		return x.Workload
+	}
+	return nil
+}
+
+func (x *HostPathMount) GetPath() string {
+	if x != nil {
+		return x.Path
+	}
+	return ""
 }
 
 var File_skein_v1_hostrestore_proto protoreflect.FileDescriptor
 
 const file_skein_v1_hostrestore_proto_rawDesc = "" +
 	"\n" +
-	"\x1askein/v1/hostrestore.proto\x12\bskein.v1\"\x14\n" +
-	"\x12HostRestoreOptions\"\x11\n" +
-	"\x0fHostRestorePlanB\x94\x01\n" +
+	"\x1askein/v1/hostrestore.proto\x12\bskein.v1\x1a\x16skein/v1/cluster.proto\x1a\x17skein/v1/hostpath.proto\"\xe6\x01\n" +
+	"\x13RestorePathsRequest\x121\n" +
+	"\x05start\x18\x01 \x01(\v2\x1b.skein.v1.RestorePathsStartR\x05start\x122\n" +
+	"\btransfer\x18\x02 \x01(\v2\x16.skein.v1.PathTransferR\btransfer\x12\x14\n" +
+	"\x05chunk\x18\x03 \x01(\fR\x05chunk\x12\x10\n" +
+	"\x03end\x18\x04 \x01(\bR\x03end\x12\x12\n" +
+	"\x04hold\x18\x05 \x01(\bR\x04hold\x12,\n" +
+	"\x06switch\x18\x06 \x01(\v2\x14.skein.v1.PathSwitchR\x06switch\"\x9d\x02\n" +
+	"\x11RestorePathsStart\x12\x12\n" +
+	"\x04node\x18\x01 \x01(\tR\x04node\x12\x1b\n" +
+	"\tbackup_id\x18\x02 \x01(\tR\bbackupId\x12-\n" +
+	"\x05paths\x18\x03 \x03(\v2\x17.skein.v1.SavedHostPathR\x05paths\x12N\n" +
+	"\vdirectories\x18\x04 \x03(\v2,.skein.v1.RestorePathsStart.DirectoriesEntryR\vdirectories\x12\x18\n" +
+	"\alacking\x18\x05 \x03(\tR\alacking\x1a>\n" +
+	"\x10DirectoriesEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\">\n" +
+	"\fPathTransfer\x12\x14\n" +
+	"\x05index\x18\x01 \x01(\x05R\x05index\x12\x18\n" +
+	"\acompare\x18\x02 \x01(\bR\acompare\"&\n" +
+	"\n" +
+	"PathSwitch\x12\x18\n" +
+	"\areplace\x18\x01 \x01(\bR\areplace\"\xd8\x02\n" +
+	"\x14RestorePathsResponse\x12/\n" +
+	"\x06states\x18\x01 \x03(\v2\x17.skein.v1.HostPathStateR\x06states\x12\x14\n" +
+	"\x05empty\x18\x02 \x03(\tR\x05empty\x12\x14\n" +
+	"\x05equal\x18\x03 \x01(\bR\x05equal\x120\n" +
+	"\x06staged\x18\x04 \x01(\v2\x18.skein.v1.StagedHostPathR\x06staged\x12)\n" +
+	"\x04pods\x18\x05 \x03(\v2\x15.skein.v1.HostPathPodR\x04pods\x12I\n" +
+	"\tset_aside\x18\x06 \x03(\v2,.skein.v1.RestorePathsResponse.SetAsideEntryR\bsetAside\x1a;\n" +
+	"\rSetAsideEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\x8c\x02\n" +
+	"\rHostPathState\x12\x1b\n" +
+	"\treal_path\x18\x01 \x01(\tR\brealPath\x12\x1f\n" +
+	"\vmount_point\x18\x02 \x01(\tR\n" +
+	"mountPoint\x12\x1b\n" +
+	"\thas_files\x18\x03 \x01(\bR\bhasFiles\x12\x1a\n" +
+	"\brestored\x18\x04 \x01(\bR\brestored\x12\x1d\n" +
+	"\n" +
+	"lacks_disk\x18\x05 \x01(\bR\tlacksDisk\x12$\n" +
+	"\x0ein_system_tree\x18\x06 \x01(\bR\finSystemTree\x12\x14\n" +
+	"\x05claim\x18\a \x01(\tR\x05claim\x12)\n" +
+	"\x04pods\x18\b \x03(\v2\x15.skein.v1.HostPathPodR\x04pods\"i\n" +
+	"\vHostPathPod\x12\x1c\n" +
+	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x12\n" +
+	"\x04name\x18\x02 \x01(\tR\x04name\x12\x10\n" +
+	"\x03uid\x18\x03 \x01(\tR\x03uid\x12\x16\n" +
+	"\x06writes\x18\x04 \x01(\bR\x06writes\"V\n" +
+	"\x0eStagedHostPath\x12\x14\n" +
+	"\x05files\x18\x01 \x01(\x03R\x05files\x12\x14\n" +
+	"\x05bytes\x18\x02 \x01(\x03R\x05bytes\x12\x18\n" +
+	"\anotices\x18\x03 \x03(\tR\anotices\"\x9b\x01\n" +
+	"\x12HostRestoreOptions\x12\x14\n" +
+	"\x05nodes\x18\x01 \x03(\tR\x05nodes\x12\x1d\n" +
+	"\n" +
+	"path_nodes\x18\x02 \x03(\tR\tpathNodes\x12%\n" +
+	"\x0eswitched_paths\x18\x03 \x03(\tR\rswitchedPaths\x12)\n" +
+	"\x04stop\x18\x04 \x03(\v2\x15.skein.v1.HostPathPodR\x04stop\"\x82\x03\n" +
+	"\x0fHostRestorePlan\x12:\n" +
+	"\x05nodes\x18\x01 \x03(\v2$.skein.v1.HostRestorePlan.NodesEntryR\x05nodes\x12\x1e\n" +
+	"\n" +
+	"namespaces\x18\x02 \x03(\tR\n" +
+	"namespaces\x12\x1a\n" +
+	"\bprojects\x18\x03 \x03(\tR\bprojects\x12L\n" +
+	"\vdirectories\x18\x04 \x03(\v2*.skein.v1.HostRestorePlan.DirectoriesEntryR\vdirectories\x12/\n" +
+	"\x06mounts\x18\x05 \x03(\v2\x17.skein.v1.HostPathMountR\x06mounts\x1a8\n" +
+	"\n" +
+	"NodesEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\x1a>\n" +
+	"\x10DirectoriesEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"T\n" +
+	"\rHostPathMount\x12/\n" +
+	"\bworkload\x18\x01 \x01(\v2\x13.skein.v1.ObjectRefR\bworkload\x12\x12\n" +
+	"\x04path\x18\x02 \x01(\tR\x04path2g\n" +
+	"\x12HostRestoreService\x12Q\n" +
+	"\fRestorePaths\x12\x1d.skein.v1.RestorePathsRequest\x1a\x1e.skein.v1.RestorePathsResponse(\x010\x012p\n" +
+	"\x16HostRestorePeerService\x12V\n" +
+	"\x11RestoreLocalPaths\x12\x1d.skein.v1.RestorePathsRequest\x1a\x1e.skein.v1.RestorePathsResponse(\x010\x01B\x94\x01\n" +
 	"\fcom.skein.v1B\x10HostrestoreProtoP\x01Z1github.com/skein-dev/skein/proto/skein/v1;skeinv1\xa2\x02\x03SXX\xaa\x02\bSkein.V1\xca\x02\bSkein\\V1\xe2\x02\x14Skein\\V1\\GPBMetadata\xea\x02\tSkein::V1b\x06proto3"
 
 var (
@@ -116,17 +895,51 @@ func file_skein_v1_hostrestore_proto_rawDescGZIP() []byte {
 	return file_skein_v1_hostrestore_proto_rawDescData
 }
 
-var file_skein_v1_hostrestore_proto_msgTypes = make([]protoimpl.MessageInfo, 2)
+var file_skein_v1_hostrestore_proto_msgTypes = make([]protoimpl.MessageInfo, 15)
 var file_skein_v1_hostrestore_proto_goTypes = []any{
-	(*HostRestoreOptions)(nil), // 0: skein.v1.HostRestoreOptions
-	(*HostRestorePlan)(nil),    // 1: skein.v1.HostRestorePlan
+	(*RestorePathsRequest)(nil),  // 0: skein.v1.RestorePathsRequest
+	(*RestorePathsStart)(nil),    // 1: skein.v1.RestorePathsStart
+	(*PathTransfer)(nil),         // 2: skein.v1.PathTransfer
+	(*PathSwitch)(nil),           // 3: skein.v1.PathSwitch
+	(*RestorePathsResponse)(nil), // 4: skein.v1.RestorePathsResponse
+	(*HostPathState)(nil),        // 5: skein.v1.HostPathState
+	(*HostPathPod)(nil),          // 6: skein.v1.HostPathPod
+	(*StagedHostPath)(nil),       // 7: skein.v1.StagedHostPath
+	(*HostRestoreOptions)(nil),   // 8: skein.v1.HostRestoreOptions
+	(*HostRestorePlan)(nil),      // 9: skein.v1.HostRestorePlan
+	(*HostPathMount)(nil),        // 10: skein.v1.HostPathMount
+	nil,                          // 11: skein.v1.RestorePathsStart.DirectoriesEntry
+	nil,                          // 12: skein.v1.RestorePathsResponse.SetAsideEntry
+	nil,                          // 13: skein.v1.HostRestorePlan.NodesEntry
+	nil,                          // 14: skein.v1.HostRestorePlan.DirectoriesEntry
+	(*SavedHostPath)(nil),        // 15: skein.v1.SavedHostPath
+	(*ObjectRef)(nil),            // 16: skein.v1.ObjectRef
 }
 var file_skein_v1_hostrestore_proto_depIdxs = []int32{
-	0, // [0:0] is the sub-list for method output_type
-	0, // [0:0] is the sub-list for method input_type
-	0, // [0:0] is the sub-list for extension type_name
-	0, // [0:0] is the sub-list for extension extendee
-	0, // [0:0] is the sub-list for field type_name
+	1,  // 0: skein.v1.RestorePathsRequest.start:type_name -> skein.v1.RestorePathsStart
+	2,  // 1: skein.v1.RestorePathsRequest.transfer:type_name -> skein.v1.PathTransfer
+	3,  // 2: skein.v1.RestorePathsRequest.switch:type_name -> skein.v1.PathSwitch
+	15, // 3: skein.v1.RestorePathsStart.paths:type_name -> skein.v1.SavedHostPath
+	11, // 4: skein.v1.RestorePathsStart.directories:type_name -> skein.v1.RestorePathsStart.DirectoriesEntry
+	5,  // 5: skein.v1.RestorePathsResponse.states:type_name -> skein.v1.HostPathState
+	7,  // 6: skein.v1.RestorePathsResponse.staged:type_name -> skein.v1.StagedHostPath
+	6,  // 7: skein.v1.RestorePathsResponse.pods:type_name -> skein.v1.HostPathPod
+	12, // 8: skein.v1.RestorePathsResponse.set_aside:type_name -> skein.v1.RestorePathsResponse.SetAsideEntry
+	6,  // 9: skein.v1.HostPathState.pods:type_name -> skein.v1.HostPathPod
+	6,  // 10: skein.v1.HostRestoreOptions.stop:type_name -> skein.v1.HostPathPod
+	13, // 11: skein.v1.HostRestorePlan.nodes:type_name -> skein.v1.HostRestorePlan.NodesEntry
+	14, // 12: skein.v1.HostRestorePlan.directories:type_name -> skein.v1.HostRestorePlan.DirectoriesEntry
+	10, // 13: skein.v1.HostRestorePlan.mounts:type_name -> skein.v1.HostPathMount
+	16, // 14: skein.v1.HostPathMount.workload:type_name -> skein.v1.ObjectRef
+	0,  // 15: skein.v1.HostRestoreService.RestorePaths:input_type -> skein.v1.RestorePathsRequest
+	0,  // 16: skein.v1.HostRestorePeerService.RestoreLocalPaths:input_type -> skein.v1.RestorePathsRequest
+	4,  // 17: skein.v1.HostRestoreService.RestorePaths:output_type -> skein.v1.RestorePathsResponse
+	4,  // 18: skein.v1.HostRestorePeerService.RestoreLocalPaths:output_type -> skein.v1.RestorePathsResponse
+	17, // [17:19] is the sub-list for method output_type
+	15, // [15:17] is the sub-list for method input_type
+	15, // [15:15] is the sub-list for extension type_name
+	15, // [15:15] is the sub-list for extension extendee
+	0,  // [0:15] is the sub-list for field type_name
 }
 
 func init() { file_skein_v1_hostrestore_proto_init() }
@@ -134,15 +947,17 @@ func file_skein_v1_hostrestore_proto_init() {
 	if File_skein_v1_hostrestore_proto != nil {
 		return
 	}
+	file_skein_v1_cluster_proto_init()
+	file_skein_v1_hostpath_proto_init()
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_skein_v1_hostrestore_proto_rawDesc), len(file_skein_v1_hostrestore_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   2,
+			NumMessages:   15,
 			NumExtensions: 0,
-			NumServices:   0,
+			NumServices:   2,
 		},
 		GoTypes:           file_skein_v1_hostrestore_proto_goTypes,
 		DependencyIndexes: file_skein_v1_hostrestore_proto_depIdxs,

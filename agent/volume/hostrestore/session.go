@@ -1,0 +1,380 @@
+package hostrestore
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"path"
+	"slices"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/skein-dev/skein/agent/volume/hostmove"
+	"github.com/skein-dev/skein/internal/project/hostpaths"
+	"github.com/skein-dev/skein/internal/project/inplace"
+	"github.com/skein-dev/skein/runtime/disk"
+	"github.com/skein-dev/skein/runtime/volume/archive"
+)
+
+const (
+	// turnTimeout is how long Begin waits for another Session, which may be deleting a large copy.
+	turnTimeout = time.Minute
+	// maxReserve is how much of a large disk a copy leaves free.
+	maxReserve = 1 << 30
+)
+
+// ErrBusy is returned by Begin if another Session does not end.
+var ErrBusy = errors.New("another restore of host paths is running")
+
+// A Request lists the paths of a Session.
+type Request struct {
+	Source string // names the origin of the archives, as in "backup ID"
+	Paths  []Path
+	// Untrusted lists the other directories that containers can write to; see volume.ResolveHost.
+	Untrusted []string
+}
+
+// A State describes a path before its restore.
+type State struct {
+	Path       string // without symbolic links
+	MountPoint string // of the file system that would get the files
+	HasFiles   bool
+	// Restored means that an earlier Session has switched the path to the same source.
+	Restored bool
+	// LacksDisk means that the path was on a disk of its own, which is not mounted.
+	LacksDisk bool
+	// InSystemTree means that only the directory of its project keeps the path from being a system path.
+	InSystemTree bool
+}
+
+// A Session restores some of the paths of a Request, which its methods take by index. It is not safe for
+// concurrent use.
+type Session struct {
+	States []State
+
+	r       *Restorer
+	entries []*entry
+	staged  []*entry
+	held    bool
+}
+
+// Begin inspects the paths. Unless it fails, the caller must call Close.
+func (r *Restorer) Begin(ctx context.Context, req Request) (*Session, error) {
+	waitCtx, cancel := context.WithTimeoutCause(ctx, turnTimeout, ErrBusy)
+	defer cancel()
+	if r.acquire(waitCtx) != nil {
+		return nil, context.Cause(waitCtx)
+	}
+	r.recover()
+
+	s := &Session{r: r}
+	if err := s.inspect(req); err != nil {
+		s.Close()
+		return nil, err
+	}
+	return s, nil
+}
+
+func (s *Session) inspect(req Request) error {
+	untrusted := slices.Clone(req.Untrusted)
+	for _, p := range req.Paths {
+		untrusted = append(untrusted, p.Name)
+	}
+	for _, p := range req.Paths {
+		e, err := s.r.locate(p, untrusted)
+		if err != nil {
+			return err
+		}
+		if i := slices.IndexFunc(s.entries, func(o *entry) bool { return o.Path == e.Path }); i >= 0 {
+			return fmt.Errorf("%s and %s are the same path on this node", s.entries[i].Name, e.Name)
+		}
+		e.Source = req.Source
+		s.entries = append(s.entries, e)
+	}
+
+	for i, e := range s.entries {
+		for _, other := range s.entries {
+			e.keep(other.Path, e.Path)
+			if other != e && inplace.Within(other.Path, e.Path) {
+				e.keep(other.Work, e.Path)
+			}
+		}
+
+		hasFiles, err := e.hasFiles()
+		if err != nil {
+			return err
+		}
+		restored := s.r.journal.Restored[e.Path] == req.Source && !s.r.journal.isInterrupted(e.Path)
+		s.States = append(s.States, State{
+			Path: e.Path, MountPoint: e.Disk, HasFiles: hasFiles, Restored: hasFiles && restored,
+			LacksDisk: e.lacksDisk(req.Paths[i].MountPoint), InSystemTree: hostpaths.IsSystem(e.Path, "/"),
+		})
+	}
+	return nil
+}
+
+func (e *entry) hasFiles() (bool, error) {
+	k, err := newKeeper(e)
+	if err != nil {
+		return false, err
+	}
+	live, err := openPlace(e.Path)
+	if isMissing(err) {
+		return false, nil
+	}
+	if err != nil {
+		return false, err
+	}
+	defer live.dir.close()
+	return k.hasFiles(live)
+}
+
+// Affects reports whether a container with a mount must stop for the switch of a path. A mount at or below
+// the path would keep the old files.
+func (s *Session) Affects(index int, mount string, writable bool) bool {
+	mounted := resolveMount(mount)
+	restored := s.entries[index].Path
+	return inplace.Within(mounted, restored) || writable && isAbove(mounted, restored)
+}
+
+// Equal reports whether a path has exactly the files of an archive, in the sense of archive.Compare. It
+// stops reading at the first difference.
+func (s *Session) Equal(ctx context.Context, index int, r io.Reader) (bool, error) {
+	e := s.entries[index]
+	if !s.States[index].HasFiles || s.r.journal.isInterrupted(e.Path) {
+		return false, nil
+	}
+	live, err := openPlace(e.Path)
+	if err != nil {
+		return false, err
+	}
+	defer live.dir.close()
+
+	if e.File {
+		entries, equal, err := archive.Compare(ctx, r, live.dir.fd, func(name string) (string, bool) {
+			return live.name, name == path.Base(e.Name)
+		})
+		return equal && entries == 1, err
+	}
+
+	k, err := newKeeper(e)
+	if err != nil {
+		return false, err
+	}
+	entries, equal, err := archive.Compare(ctx, r, live.dir.fd, func(name string) (string, bool) {
+		return path.Join(live.name, name), !k.covers(name)
+	})
+	if err != nil || !equal {
+		return false, err
+	}
+	present, err := k.count(live)
+	return present == entries, err
+}
+
+// Stage unpacks the archive of a path beside it.
+func (s *Session) Stage(ctx context.Context, index int, r io.Reader) (*archive.Result, error) {
+	e := s.entries[index]
+	if s.held || slices.Contains(s.r.journal.Entries, e) {
+		return nil, fmt.Errorf("%s cannot be staged again", e.Name)
+	}
+	s.r.journal.Entries = append(s.r.journal.Entries, e)
+	if err := s.r.journal.save(); err != nil {
+		return nil, err
+	}
+
+	root, err := e.createWork()
+	if err != nil {
+		return nil, err
+	}
+	defer root.close()
+
+	var st unix.Statfs_t
+	if err := unix.Fstatfs(root.fd, &st); err != nil {
+		return nil, pathError("statfs", e.Work, err)
+	}
+	free := int64(st.Bavail) * st.Bsize
+	result, err := archive.Unpack(ctx, root.at(".").shortPath(), free-min(free/20, maxReserve), r)
+	if errors.Is(err, archive.ErrNoRoom) || errors.Is(err, unix.ENOSPC) {
+		return nil, fmt.Errorf("the disk at %s is too small: %w", e.Disk, archive.ErrNoRoom)
+	}
+	if err != nil {
+		return nil, err
+	}
+
+	if err := s.checkStaged(e, root); err != nil {
+		return nil, err
+	}
+	s.staged = append(s.staged, e)
+	return result, nil
+}
+
+// createWork creates the work directory, and returns the directory in it for the archive.
+func (e *entry) createWork() (dir, error) {
+	p, err := openPlace(e.Work)
+	if err != nil {
+		return dir{}, err
+	}
+	defer p.dir.close()
+
+	work, err := p.mkdir()
+	if err != nil {
+		return dir{}, err
+	}
+	defer work.close()
+
+	// The staged files would inherit the ACL.
+	err = unix.Fremovexattr(work.fd, "system.posix_acl_default")
+	if err != nil && !errors.Is(err, unix.ENODATA) && !errors.Is(err, unix.ENOTSUP) {
+		return dir{}, pathError("remove the ACL of", e.Work, err)
+	}
+	return work.at(stagedName).mkdir()
+}
+
+// checkStaged returns an error for a copy that cannot become the entry's path.
+func (s *Session) checkStaged(e *entry, root dir) error {
+	if e.File { // a link would give the project another file of the host
+		fileType, err := root.at(path.Base(e.Name)).fileType()
+		if err == nil && fileType != unix.S_IFREG {
+			err = fmt.Errorf("%w: it has no regular file %s", archive.ErrDamaged, path.Base(e.Name))
+		}
+		return err
+	}
+
+	k, err := newKeeper(e)
+	if err != nil {
+		return err
+	}
+	for _, name := range k.mounts {
+		if !isVacant(root, name) {
+			return fmt.Errorf("the backup has files at %s, where another file system is mounted; unmount it", disk.QuotePath(path.Join(e.Path, name)))
+		}
+	}
+	for _, inner := range s.entries {
+		if name, ok := below(inner.Path, e.Path); ok && !isVacant(root, name) {
+			return fmt.Errorf("%s cannot be restored, because the backup of %s has a file or a link in its place", inner.Name, e.Name)
+		}
+	}
+	return nil
+}
+
+// isVacant reports whether a name in a tree is missing or an empty directory, and has only directories above it.
+func isVacant(root dir, name string) bool {
+	fd, err := disk.OpenBeneath(root.fd, name, dirFlags)
+	if err != nil {
+		return errors.Is(err, unix.ENOENT)
+	}
+	d := dir{fd, name}
+	defer d.close()
+
+	entries, err := d.list()
+	return err == nil && len(entries) == 0
+}
+
+// Hold makes the copies durable, and keeps containers from mounting their paths until Close. The caller
+// must then stop the containers that the paths affect.
+func (s *Session) Hold() error {
+	if err := syncDisks(s.staged); err != nil {
+		return err
+	}
+
+	holds := s.r.interruptedHolds()
+	for _, e := range s.staged {
+		holds = append(holds, hold{e.Path, "waiting for the restore of " + e.Name + " from " + e.Source})
+	}
+	s.r.setHolds(holds)
+	s.held = true
+	return nil
+}
+
+// A Replacement is a path whose files have been set aside.
+type Replacement struct{ Name, Aside string }
+
+// An UnchangedError is an error of Switch before its first change.
+type UnchangedError struct{ error }
+
+func (e UnchangedError) Unwrap() error { return e.error }
+
+// Switch gives the staged paths their new files. Without replace, it refuses a path that has files. If it
+// fails later, the paths stay held, and the Restorer keeps trying.
+func (s *Session) Switch(replace bool) (replaced []Replacement, _ error) {
+	if err := s.beginSwitch(replace); err != nil {
+		return nil, UnchangedError{err}
+	}
+	if err := s.r.finishSwitches(s.staged); err != nil {
+		return nil, err
+	}
+
+	for _, e := range s.staged {
+		if e.HadFiles {
+			replaced = append(replaced, Replacement{e.Name, e.Aside})
+		}
+	}
+	return replaced, s.r.discardCopies()
+}
+
+func (s *Session) beginSwitch(replace bool) error {
+	if !s.held {
+		return errors.New("the paths are not held")
+	}
+
+	now := s.r.cfg.Now()
+	for _, e := range s.staged {
+		if err := e.prepareSwitch(replace, now); err != nil {
+			return err
+		}
+	}
+	for _, e := range s.staged {
+		for _, other := range s.staged {
+			e.keep(other.Aside, e.Path)
+		}
+	}
+
+	// The new switch supersedes an interrupted one, whose Aside stays.
+	superseded := slices.DeleteFunc(slices.Clone(s.r.journal.Entries), func(old *entry) bool {
+		return !old.isSwitching() || !slices.ContainsFunc(s.staged, func(e *entry) bool { return e.Path == old.Path })
+	})
+	if err := s.r.journal.advance(s.staged, clearing); err != nil || len(superseded) == 0 {
+		return err
+	}
+	return s.r.journal.advance(superseded, staging)
+}
+
+// prepareSwitch repeats the inspection now that the containers have stopped, and chooses Aside.
+func (e *entry) prepareSwitch(replace bool, now time.Time) (err error) {
+	e.HadFiles, err = e.hasFiles()
+	if err != nil {
+		return err
+	}
+	if e.HadFiles && !replace {
+		return fmt.Errorf("files were created at %s during the restore", e.Name)
+	}
+	if e.HadFiles {
+		if err := hostmove.CheckUnused(e.Path, e.Name); err != nil {
+			return err
+		}
+	}
+
+	for ; ; now = now.Add(time.Second) {
+		stamp := now.UTC().Format("20060102-150405")
+		e.Aside = path.Join(path.Dir(e.Path), withSuffix(path.Base(e.Path), ".replaced-"+stamp))
+		if inplace.Within(e.Work, e.Path) {
+			e.Aside = path.Join(e.Path, asidePrefix+stamp)
+		}
+		if unix.Lstat(e.Aside, new(unix.Stat_t)) != nil {
+			return nil
+		}
+	}
+}
+
+// Close deletes the copies that were not switched, and ends the holds.
+func (s *Session) Close() {
+	s.r.recover()
+	s.r.release()
+
+	select {
+	case s.r.wake <- struct{}{}:
+	default:
+	}
+}
