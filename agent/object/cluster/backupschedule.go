@@ -23,7 +23,7 @@ func BackupScheduleKind() *kind.Kind {
 	return kind.New(k, kind.Parts[BackupSchedule]{})
 }
 
-// A BackupSchedule makes the leader back up the cluster, or one namespace, to a bucket.
+// A BackupSchedule makes the leader back up the cluster, or one namespace.
 type BackupSchedule struct {
 	metav1.TypeMeta   `json:",inline"`
 	metav1.ObjectMeta `json:"metadata,omitempty"`
@@ -33,7 +33,8 @@ type BackupSchedule struct {
 
 // BackupScheduleSpec defines the scope, schedule and destination of the backups.
 type BackupScheduleSpec struct {
-	Destination string          `json:"destination"`         // s3://BUCKET/PREFIX
+	Destination string          `json:"destination"` // a path on Node, sftp://USER@HOST/PATH or s3://BUCKET/PREFIX
+	Node        string          `json:"node,omitempty"`
 	Namespace   string          `json:"namespace,omitempty"` // empty for the whole cluster
 	Schedule    string          `json:"schedule"`            // see ParseBackupSchedule
 	Keep        metav1.Duration `json:"keep"`
@@ -44,7 +45,7 @@ type BackupScheduleSpec struct {
 	Incremental bool `json:"incremental,omitempty"`
 	// Paused is set by a restore, because the original cluster may still use the destination.
 	Paused bool `json:"paused,omitempty"`
-	// SealedKeys holds the bucket's credentials and the backup key, sealed like a Secret's values.
+	// SealedKeys holds the destination's credentials and the backup key, sealed like a Secret's values.
 	SealedKeys []byte `json:"sealedKeys"`
 
 	// Exclude has the patterns of the host's files that the backups leave out; see package exclude.
@@ -89,6 +90,10 @@ type BackupScheduleStatus struct {
 
 	// LastLongPause is when a backup last had the time to save a busy project at one instant.
 	LastLongPause metav1.Time `json:"lastLongPause,omitzero"`
+
+	// Disk is the disk that was last seen at the destination. Damaged and Check describe its backups.
+	Disk        BackupDisk   `json:"disk,omitzero"`
+	AbsentDisks []AbsentDisk `json:"absentDisks,omitempty"`
 
 	Damaged int       `json:"damaged,omitempty"` // the number of stored backups that are known to be damaged
 	Check   PackCheck `json:"check,omitzero"`

@@ -9,7 +9,6 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
-	"syscall"
 	"time"
 
 	"golang.org/x/sync/errgroup"
@@ -29,6 +28,12 @@ type Store interface {
 	List(ctx context.Context) ([]Entry, error)
 	// Remove succeeds if the file does not exist.
 	Remove(ctx context.Context, name string) error
+}
+
+// A DistantStore is a Store whose requests take several round trips.
+type DistantStore interface {
+	// ParallelUploads returns how many packs must be on their way to keep the connection busy.
+	ParallelUploads() int
 }
 
 // An Entry is a file in a Store.
@@ -103,44 +108,28 @@ func (d Dir) OpenRange(_ context.Context, name string, offset, length int64) (io
 }
 
 // List implements Store.
-func (d Dir) List(context.Context) ([]Entry, error) {
-	backups, err := d.listDirs("", func(name string) bool { return IsID(name) || name == stateDir })
-	if err != nil {
-		return nil, err
-	}
-	packs, err := d.listDirs(packsDir+"/", setPattern.MatchString)
-	if err != nil && !errors.Is(err, fs.ErrNotExist) && !errors.Is(err, syscall.ENOTDIR) {
-		return nil, err
-	}
-	return append(backups, packs...), nil
-}
+func (d Dir) List(ctx context.Context) ([]Entry, error) { return ListDirs(ctx, d.readDir) }
 
-// listDirs returns the files in the matching subdirectories of parent.
-func (d Dir) listDirs(parent string, match func(string) bool) ([]Entry, error) {
-	dirs, err := os.ReadDir(d.path(parent))
+// readDir is a DirReader that follows links.
+func (d Dir) readDir(_ context.Context, dir string, match func(string) bool) ([]fs.FileInfo, error) {
+	entries, err := os.ReadDir(d.path(dir))
 	if err != nil {
 		return nil, err
 	}
-	var out []Entry
-	for _, dir := range dirs {
-		if !match(dir.Name()) {
+
+	var out []fs.FileInfo
+	for _, e := range entries {
+		if match != nil && !match(e.Name()) {
 			continue
 		}
-		files, err := os.ReadDir(d.path(parent + dir.Name()))
-		if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		info, err := os.Stat(d.path(dir + "/" + e.Name()))
+		if errors.Is(err, fs.ErrNotExist) { // the temporary file of a running backup
+			continue
+		}
+		if err != nil {
 			return nil, err
 		}
-		for _, f := range files {
-			name := parent + dir.Name() + "/" + f.Name()
-			info, err := os.Stat(d.path(name))
-			if errors.Is(err, fs.ErrNotExist) { // the temporary file of a running backup
-				continue
-			}
-			if err != nil {
-				return nil, err
-			}
-			out = append(out, Entry{Name: name, Size: info.Size(), Modified: info.ModTime()})
-		}
+		out = append(out, info)
 	}
 	return out, nil
 }

@@ -23,7 +23,11 @@ const (
 
 // ScheduleTarget has the settings of a schedule's destination, other than those of a bucket.
 type ScheduleTarget struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	Node  string                 `protobuf:"bytes,1,opt,name=node,proto3" json:"node,omitempty"` // has the directory
+	// The fingerprint of the SFTP server's key. If it is empty, the key that a schedule has pinned stays in
+	// effect. Without such a schedule, the key that the server presents is pinned.
+	HostKey       string `protobuf:"bytes,2,opt,name=host_key,json=hostKey,proto3" json:"host_key,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -58,9 +62,26 @@ func (*ScheduleTarget) Descriptor() ([]byte, []int) {
 	return file_skein_v1_backupdestination_proto_rawDescGZIP(), []int{0}
 }
 
+func (x *ScheduleTarget) GetNode() string {
+	if x != nil {
+		return x.Node
+	}
+	return ""
+}
+
+func (x *ScheduleTarget) GetHostKey() string {
+	if x != nil {
+		return x.HostKey
+	}
+	return ""
+}
+
 // ScheduleTargetInfo describes the destination of a schedule.
 type ScheduleTargetInfo struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
+	Node          string                 `protobuf:"bytes,1,opt,name=node,proto3" json:"node,omitempty"`
+	HostKey       string                 `protobuf:"bytes,2,opt,name=host_key,json=hostKey,proto3" json:"host_key,omitempty"`                   // the pinned fingerprint
+	AuthorizedKey string                 `protobuf:"bytes,3,opt,name=authorized_key,json=authorizedKey,proto3" json:"authorized_key,omitempty"` // the line of authorized_keys with the schedule's key
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -95,13 +116,1144 @@ func (*ScheduleTargetInfo) Descriptor() ([]byte, []int) {
 	return file_skein_v1_backupdestination_proto_rawDescGZIP(), []int{1}
 }
 
+func (x *ScheduleTargetInfo) GetNode() string {
+	if x != nil {
+		return x.Node
+	}
+	return ""
+}
+
+func (x *ScheduleTargetInfo) GetHostKey() string {
+	if x != nil {
+		return x.HostKey
+	}
+	return ""
+}
+
+func (x *ScheduleTargetInfo) GetAuthorizedKey() string {
+	if x != nil {
+		return x.AuthorizedKey
+	}
+	return ""
+}
+
+// ClientHost identifies the computer on which a client runs.
+type ClientHost struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	MachineId     string                 `protobuf:"bytes,1,opt,name=machine_id,json=machineId,proto3" json:"machine_id,omitempty"`
+	BootId        string                 `protobuf:"bytes,2,opt,name=boot_id,json=bootId,proto3" json:"boot_id,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ClientHost) Reset() {
+	*x = ClientHost{}
+	mi := &file_skein_v1_backupdestination_proto_msgTypes[2]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ClientHost) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ClientHost) ProtoMessage() {}
+
+func (x *ClientHost) ProtoReflect() protoreflect.Message {
+	mi := &file_skein_v1_backupdestination_proto_msgTypes[2]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ClientHost.ProtoReflect.Descriptor instead.
+func (*ClientHost) Descriptor() ([]byte, []int) {
+	return file_skein_v1_backupdestination_proto_rawDescGZIP(), []int{2}
+}
+
+func (x *ClientHost) GetMachineId() string {
+	if x != nil {
+		return x.MachineId
+	}
+	return ""
+}
+
+func (x *ClientHost) GetBootId() string {
+	if x != nil {
+		return x.BootId
+	}
+	return ""
+}
+
+type PrepareBackupDestinationRequest struct {
+	state       protoimpl.MessageState `protogen:"open.v1"`
+	Destination string                 `protobuf:"bytes,1,opt,name=destination,proto3" json:"destination,omitempty"` // an absolute path, or sftp://USER@HOST/PATH
+	// Without a node, a directory is on the client's host if that is a node, or else on the only node.
+	Target        *ScheduleTarget `protobuf:"bytes,2,opt,name=target,proto3" json:"target,omitempty"`
+	Host          *ClientHost     `protobuf:"bytes,3,opt,name=host,proto3" json:"host,omitempty"`
+	WasRelative   bool            `protobuf:"varint,4,opt,name=was_relative,json=wasRelative,proto3" json:"was_relative,omitempty"` // the user gave the path relative to a directory of the client
+	HadBackups    bool            `protobuf:"varint,5,opt,name=had_backups,json=hadBackups,proto3" json:"had_backups,omitempty"`    // the client remembers backups in the destination
+	AllowEmpty    bool            `protobuf:"varint,6,opt,name=allow_empty,json=allowEmpty,proto3" json:"allow_empty,omitempty"`    // mark the destination even if its backups have vanished
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *PrepareBackupDestinationRequest) Reset() {
+	*x = PrepareBackupDestinationRequest{}
+	mi := &file_skein_v1_backupdestination_proto_msgTypes[3]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *PrepareBackupDestinationRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*PrepareBackupDestinationRequest) ProtoMessage() {}
+
+func (x *PrepareBackupDestinationRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_skein_v1_backupdestination_proto_msgTypes[3]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use PrepareBackupDestinationRequest.ProtoReflect.Descriptor instead.
+func (*PrepareBackupDestinationRequest) Descriptor() ([]byte, []int) {
+	return file_skein_v1_backupdestination_proto_rawDescGZIP(), []int{3}
+}
+
+func (x *PrepareBackupDestinationRequest) GetDestination() string {
+	if x != nil {
+		return x.Destination
+	}
+	return ""
+}
+
+func (x *PrepareBackupDestinationRequest) GetTarget() *ScheduleTarget {
+	if x != nil {
+		return x.Target
+	}
+	return nil
+}
+
+func (x *PrepareBackupDestinationRequest) GetHost() *ClientHost {
+	if x != nil {
+		return x.Host
+	}
+	return nil
+}
+
+func (x *PrepareBackupDestinationRequest) GetWasRelative() bool {
+	if x != nil {
+		return x.WasRelative
+	}
+	return false
+}
+
+func (x *PrepareBackupDestinationRequest) GetHadBackups() bool {
+	if x != nil {
+		return x.HadBackups
+	}
+	return false
+}
+
+func (x *PrepareBackupDestinationRequest) GetAllowEmpty() bool {
+	if x != nil {
+		return x.AllowEmpty
+	}
+	return false
+}
+
+type PrepareBackupDestinationResponse struct {
+	state  protoimpl.MessageState `protogen:"open.v1"`
+	Target *ScheduleTargetInfo    `protobuf:"bytes,1,opt,name=target,proto3" json:"target,omitempty"`
+	// The destination is ready unless one of these fields is set.
+	KeyRefused    bool `protobuf:"varint,2,opt,name=key_refused,json=keyRefused,proto3" json:"key_refused,omitempty"` // the server does not accept the authorized key yet
+	Emptied       bool `protobuf:"varint,3,opt,name=emptied,proto3" json:"emptied,omitempty"`                         // the destination had backups, and now has none
+	SharesDisk    bool `protobuf:"varint,4,opt,name=shares_disk,json=sharesDisk,proto3" json:"shares_disk,omitempty"` // the directory is on a disk with data of the cluster
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *PrepareBackupDestinationResponse) Reset() {
+	*x = PrepareBackupDestinationResponse{}
+	mi := &file_skein_v1_backupdestination_proto_msgTypes[4]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *PrepareBackupDestinationResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*PrepareBackupDestinationResponse) ProtoMessage() {}
+
+func (x *PrepareBackupDestinationResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_skein_v1_backupdestination_proto_msgTypes[4]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use PrepareBackupDestinationResponse.ProtoReflect.Descriptor instead.
+func (*PrepareBackupDestinationResponse) Descriptor() ([]byte, []int) {
+	return file_skein_v1_backupdestination_proto_rawDescGZIP(), []int{4}
+}
+
+func (x *PrepareBackupDestinationResponse) GetTarget() *ScheduleTargetInfo {
+	if x != nil {
+		return x.Target
+	}
+	return nil
+}
+
+func (x *PrepareBackupDestinationResponse) GetKeyRefused() bool {
+	if x != nil {
+		return x.KeyRefused
+	}
+	return false
+}
+
+func (x *PrepareBackupDestinationResponse) GetEmptied() bool {
+	if x != nil {
+		return x.Emptied
+	}
+	return false
+}
+
+func (x *PrepareBackupDestinationResponse) GetSharesDisk() bool {
+	if x != nil {
+		return x.SharesDisk
+	}
+	return false
+}
+
+type LocateBackupDirectoryRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Path          string                 `protobuf:"bytes,1,opt,name=path,proto3" json:"path,omitempty"` // absolute
+	Host          *ClientHost            `protobuf:"bytes,2,opt,name=host,proto3" json:"host,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *LocateBackupDirectoryRequest) Reset() {
+	*x = LocateBackupDirectoryRequest{}
+	mi := &file_skein_v1_backupdestination_proto_msgTypes[5]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *LocateBackupDirectoryRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*LocateBackupDirectoryRequest) ProtoMessage() {}
+
+func (x *LocateBackupDirectoryRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_skein_v1_backupdestination_proto_msgTypes[5]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use LocateBackupDirectoryRequest.ProtoReflect.Descriptor instead.
+func (*LocateBackupDirectoryRequest) Descriptor() ([]byte, []int) {
+	return file_skein_v1_backupdestination_proto_rawDescGZIP(), []int{5}
+}
+
+func (x *LocateBackupDirectoryRequest) GetPath() string {
+	if x != nil {
+		return x.Path
+	}
+	return ""
+}
+
+func (x *LocateBackupDirectoryRequest) GetHost() *ClientHost {
+	if x != nil {
+		return x.Host
+	}
+	return nil
+}
+
+type LocateBackupDirectoryResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Node          string                 `protobuf:"bytes,1,opt,name=node,proto3" json:"node,omitempty"` // empty unless the client's host is exactly one node
+	SharesDisk    bool                   `protobuf:"varint,2,opt,name=shares_disk,json=sharesDisk,proto3" json:"shares_disk,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *LocateBackupDirectoryResponse) Reset() {
+	*x = LocateBackupDirectoryResponse{}
+	mi := &file_skein_v1_backupdestination_proto_msgTypes[6]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *LocateBackupDirectoryResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*LocateBackupDirectoryResponse) ProtoMessage() {}
+
+func (x *LocateBackupDirectoryResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_skein_v1_backupdestination_proto_msgTypes[6]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use LocateBackupDirectoryResponse.ProtoReflect.Descriptor instead.
+func (*LocateBackupDirectoryResponse) Descriptor() ([]byte, []int) {
+	return file_skein_v1_backupdestination_proto_rawDescGZIP(), []int{6}
+}
+
+func (x *LocateBackupDirectoryResponse) GetNode() string {
+	if x != nil {
+		return x.Node
+	}
+	return ""
+}
+
+func (x *LocateBackupDirectoryResponse) GetSharesDisk() bool {
+	if x != nil {
+		return x.SharesDisk
+	}
+	return false
+}
+
+// MarkedDirectory is a directory on one disk.
+type MarkedDirectory struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Path          string                 `protobuf:"bytes,1,opt,name=path,proto3" json:"path,omitempty"`
+	MarkId        string                 `protobuf:"bytes,2,opt,name=mark_id,json=markId,proto3" json:"mark_id,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *MarkedDirectory) Reset() {
+	*x = MarkedDirectory{}
+	mi := &file_skein_v1_backupdestination_proto_msgTypes[7]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *MarkedDirectory) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*MarkedDirectory) ProtoMessage() {}
+
+func (x *MarkedDirectory) ProtoReflect() protoreflect.Message {
+	mi := &file_skein_v1_backupdestination_proto_msgTypes[7]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use MarkedDirectory.ProtoReflect.Descriptor instead.
+func (*MarkedDirectory) Descriptor() ([]byte, []int) {
+	return file_skein_v1_backupdestination_proto_rawDescGZIP(), []int{7}
+}
+
+func (x *MarkedDirectory) GetPath() string {
+	if x != nil {
+		return x.Path
+	}
+	return ""
+}
+
+func (x *MarkedDirectory) GetMarkId() string {
+	if x != nil {
+		return x.MarkId
+	}
+	return ""
+}
+
+type InspectBackupDirectoryRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Path          string                 `protobuf:"bytes,1,opt,name=path,proto3" json:"path,omitempty"`
+	DataPaths     []string               `protobuf:"bytes,2,rep,name=data_paths,json=dataPaths,proto3" json:"data_paths,omitempty"` // the host paths with data, apart from the node's own directories
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *InspectBackupDirectoryRequest) Reset() {
+	*x = InspectBackupDirectoryRequest{}
+	mi := &file_skein_v1_backupdestination_proto_msgTypes[8]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *InspectBackupDirectoryRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*InspectBackupDirectoryRequest) ProtoMessage() {}
+
+func (x *InspectBackupDirectoryRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_skein_v1_backupdestination_proto_msgTypes[8]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use InspectBackupDirectoryRequest.ProtoReflect.Descriptor instead.
+func (*InspectBackupDirectoryRequest) Descriptor() ([]byte, []int) {
+	return file_skein_v1_backupdestination_proto_rawDescGZIP(), []int{8}
+}
+
+func (x *InspectBackupDirectoryRequest) GetPath() string {
+	if x != nil {
+		return x.Path
+	}
+	return ""
+}
+
+func (x *InspectBackupDirectoryRequest) GetDataPaths() []string {
+	if x != nil {
+		return x.DataPaths
+	}
+	return nil
+}
+
+type InspectBackupDirectoryResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	MarkId        string                 `protobuf:"bytes,1,opt,name=mark_id,json=markId,proto3" json:"mark_id,omitempty"` // empty if the directory has no mark
+	SharesDisk    bool                   `protobuf:"varint,2,opt,name=shares_disk,json=sharesDisk,proto3" json:"shares_disk,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *InspectBackupDirectoryResponse) Reset() {
+	*x = InspectBackupDirectoryResponse{}
+	mi := &file_skein_v1_backupdestination_proto_msgTypes[9]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *InspectBackupDirectoryResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*InspectBackupDirectoryResponse) ProtoMessage() {}
+
+func (x *InspectBackupDirectoryResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_skein_v1_backupdestination_proto_msgTypes[9]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use InspectBackupDirectoryResponse.ProtoReflect.Descriptor instead.
+func (*InspectBackupDirectoryResponse) Descriptor() ([]byte, []int) {
+	return file_skein_v1_backupdestination_proto_rawDescGZIP(), []int{9}
+}
+
+func (x *InspectBackupDirectoryResponse) GetMarkId() string {
+	if x != nil {
+		return x.MarkId
+	}
+	return ""
+}
+
+func (x *InspectBackupDirectoryResponse) GetSharesDisk() bool {
+	if x != nil {
+		return x.SharesDisk
+	}
+	return false
+}
+
+type MarkBackupDirectoryRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Path          string                 `protobuf:"bytes,1,opt,name=path,proto3" json:"path,omitempty"`
+	ExpectBackups bool                   `protobuf:"varint,2,opt,name=expect_backups,json=expectBackups,proto3" json:"expect_backups,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *MarkBackupDirectoryRequest) Reset() {
+	*x = MarkBackupDirectoryRequest{}
+	mi := &file_skein_v1_backupdestination_proto_msgTypes[10]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *MarkBackupDirectoryRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*MarkBackupDirectoryRequest) ProtoMessage() {}
+
+func (x *MarkBackupDirectoryRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_skein_v1_backupdestination_proto_msgTypes[10]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use MarkBackupDirectoryRequest.ProtoReflect.Descriptor instead.
+func (*MarkBackupDirectoryRequest) Descriptor() ([]byte, []int) {
+	return file_skein_v1_backupdestination_proto_rawDescGZIP(), []int{10}
+}
+
+func (x *MarkBackupDirectoryRequest) GetPath() string {
+	if x != nil {
+		return x.Path
+	}
+	return ""
+}
+
+func (x *MarkBackupDirectoryRequest) GetExpectBackups() bool {
+	if x != nil {
+		return x.ExpectBackups
+	}
+	return false
+}
+
+type MarkBackupDirectoryResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Emptied       bool                   `protobuf:"varint,1,opt,name=emptied,proto3" json:"emptied,omitempty"` // backups were expected, but there are none, so nothing was changed
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *MarkBackupDirectoryResponse) Reset() {
+	*x = MarkBackupDirectoryResponse{}
+	mi := &file_skein_v1_backupdestination_proto_msgTypes[11]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *MarkBackupDirectoryResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*MarkBackupDirectoryResponse) ProtoMessage() {}
+
+func (x *MarkBackupDirectoryResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_skein_v1_backupdestination_proto_msgTypes[11]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use MarkBackupDirectoryResponse.ProtoReflect.Descriptor instead.
+func (*MarkBackupDirectoryResponse) Descriptor() ([]byte, []int) {
+	return file_skein_v1_backupdestination_proto_rawDescGZIP(), []int{11}
+}
+
+func (x *MarkBackupDirectoryResponse) GetEmptied() bool {
+	if x != nil {
+		return x.Emptied
+	}
+	return false
+}
+
+type ListBackupFilesRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Directory     *MarkedDirectory       `protobuf:"bytes,1,opt,name=directory,proto3" json:"directory,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ListBackupFilesRequest) Reset() {
+	*x = ListBackupFilesRequest{}
+	mi := &file_skein_v1_backupdestination_proto_msgTypes[12]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ListBackupFilesRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ListBackupFilesRequest) ProtoMessage() {}
+
+func (x *ListBackupFilesRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_skein_v1_backupdestination_proto_msgTypes[12]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ListBackupFilesRequest.ProtoReflect.Descriptor instead.
+func (*ListBackupFilesRequest) Descriptor() ([]byte, []int) {
+	return file_skein_v1_backupdestination_proto_rawDescGZIP(), []int{12}
+}
+
+func (x *ListBackupFilesRequest) GetDirectory() *MarkedDirectory {
+	if x != nil {
+		return x.Directory
+	}
+	return nil
+}
+
+type ListBackupFilesResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Files         []*StoredBackupFile    `protobuf:"bytes,1,rep,name=files,proto3" json:"files,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ListBackupFilesResponse) Reset() {
+	*x = ListBackupFilesResponse{}
+	mi := &file_skein_v1_backupdestination_proto_msgTypes[13]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ListBackupFilesResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ListBackupFilesResponse) ProtoMessage() {}
+
+func (x *ListBackupFilesResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_skein_v1_backupdestination_proto_msgTypes[13]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ListBackupFilesResponse.ProtoReflect.Descriptor instead.
+func (*ListBackupFilesResponse) Descriptor() ([]byte, []int) {
+	return file_skein_v1_backupdestination_proto_rawDescGZIP(), []int{13}
+}
+
+func (x *ListBackupFilesResponse) GetFiles() []*StoredBackupFile {
+	if x != nil {
+		return x.Files
+	}
+	return nil
+}
+
+type StoredBackupFile struct {
+	state            protoimpl.MessageState `protogen:"open.v1"`
+	Name             string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	Size             int64                  `protobuf:"varint,2,opt,name=size,proto3" json:"size,omitempty"`
+	ModifiedUnixNano int64                  `protobuf:"varint,3,opt,name=modified_unix_nano,json=modifiedUnixNano,proto3" json:"modified_unix_nano,omitempty"`
+	unknownFields    protoimpl.UnknownFields
+	sizeCache        protoimpl.SizeCache
+}
+
+func (x *StoredBackupFile) Reset() {
+	*x = StoredBackupFile{}
+	mi := &file_skein_v1_backupdestination_proto_msgTypes[14]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *StoredBackupFile) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*StoredBackupFile) ProtoMessage() {}
+
+func (x *StoredBackupFile) ProtoReflect() protoreflect.Message {
+	mi := &file_skein_v1_backupdestination_proto_msgTypes[14]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use StoredBackupFile.ProtoReflect.Descriptor instead.
+func (*StoredBackupFile) Descriptor() ([]byte, []int) {
+	return file_skein_v1_backupdestination_proto_rawDescGZIP(), []int{14}
+}
+
+func (x *StoredBackupFile) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *StoredBackupFile) GetSize() int64 {
+	if x != nil {
+		return x.Size
+	}
+	return 0
+}
+
+func (x *StoredBackupFile) GetModifiedUnixNano() int64 {
+	if x != nil {
+		return x.ModifiedUnixNano
+	}
+	return 0
+}
+
+type ReadBackupFileRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Directory     *MarkedDirectory       `protobuf:"bytes,1,opt,name=directory,proto3" json:"directory,omitempty"`
+	Name          string                 `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
+	Offset        int64                  `protobuf:"varint,3,opt,name=offset,proto3" json:"offset,omitempty"`
+	Length        int64                  `protobuf:"varint,4,opt,name=length,proto3" json:"length,omitempty"` // at most this many bytes are read
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ReadBackupFileRequest) Reset() {
+	*x = ReadBackupFileRequest{}
+	mi := &file_skein_v1_backupdestination_proto_msgTypes[15]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ReadBackupFileRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ReadBackupFileRequest) ProtoMessage() {}
+
+func (x *ReadBackupFileRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_skein_v1_backupdestination_proto_msgTypes[15]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ReadBackupFileRequest.ProtoReflect.Descriptor instead.
+func (*ReadBackupFileRequest) Descriptor() ([]byte, []int) {
+	return file_skein_v1_backupdestination_proto_rawDescGZIP(), []int{15}
+}
+
+func (x *ReadBackupFileRequest) GetDirectory() *MarkedDirectory {
+	if x != nil {
+		return x.Directory
+	}
+	return nil
+}
+
+func (x *ReadBackupFileRequest) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *ReadBackupFileRequest) GetOffset() int64 {
+	if x != nil {
+		return x.Offset
+	}
+	return 0
+}
+
+func (x *ReadBackupFileRequest) GetLength() int64 {
+	if x != nil {
+		return x.Length
+	}
+	return 0
+}
+
+type ReadBackupFileResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Chunk         []byte                 `protobuf:"bytes,1,opt,name=chunk,proto3" json:"chunk,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ReadBackupFileResponse) Reset() {
+	*x = ReadBackupFileResponse{}
+	mi := &file_skein_v1_backupdestination_proto_msgTypes[16]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ReadBackupFileResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ReadBackupFileResponse) ProtoMessage() {}
+
+func (x *ReadBackupFileResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_skein_v1_backupdestination_proto_msgTypes[16]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ReadBackupFileResponse.ProtoReflect.Descriptor instead.
+func (*ReadBackupFileResponse) Descriptor() ([]byte, []int) {
+	return file_skein_v1_backupdestination_proto_rawDescGZIP(), []int{16}
+}
+
+func (x *ReadBackupFileResponse) GetChunk() []byte {
+	if x != nil {
+		return x.Chunk
+	}
+	return nil
+}
+
+type WriteBackupFileRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// These fields are set in the first message.
+	Directory     *MarkedDirectory `protobuf:"bytes,1,opt,name=directory,proto3" json:"directory,omitempty"`
+	Name          string           `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
+	Limited       bool             `protobuf:"varint,3,opt,name=limited,proto3" json:"limited,omitempty"` // leave room on the disk for the data of services
+	Chunk         []byte           `protobuf:"bytes,4,opt,name=chunk,proto3" json:"chunk,omitempty"`
+	Complete      bool             `protobuf:"varint,5,opt,name=complete,proto3" json:"complete,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *WriteBackupFileRequest) Reset() {
+	*x = WriteBackupFileRequest{}
+	mi := &file_skein_v1_backupdestination_proto_msgTypes[17]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *WriteBackupFileRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*WriteBackupFileRequest) ProtoMessage() {}
+
+func (x *WriteBackupFileRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_skein_v1_backupdestination_proto_msgTypes[17]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use WriteBackupFileRequest.ProtoReflect.Descriptor instead.
+func (*WriteBackupFileRequest) Descriptor() ([]byte, []int) {
+	return file_skein_v1_backupdestination_proto_rawDescGZIP(), []int{17}
+}
+
+func (x *WriteBackupFileRequest) GetDirectory() *MarkedDirectory {
+	if x != nil {
+		return x.Directory
+	}
+	return nil
+}
+
+func (x *WriteBackupFileRequest) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *WriteBackupFileRequest) GetLimited() bool {
+	if x != nil {
+		return x.Limited
+	}
+	return false
+}
+
+func (x *WriteBackupFileRequest) GetChunk() []byte {
+	if x != nil {
+		return x.Chunk
+	}
+	return nil
+}
+
+func (x *WriteBackupFileRequest) GetComplete() bool {
+	if x != nil {
+		return x.Complete
+	}
+	return false
+}
+
+type WriteBackupFileResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *WriteBackupFileResponse) Reset() {
+	*x = WriteBackupFileResponse{}
+	mi := &file_skein_v1_backupdestination_proto_msgTypes[18]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *WriteBackupFileResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*WriteBackupFileResponse) ProtoMessage() {}
+
+func (x *WriteBackupFileResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_skein_v1_backupdestination_proto_msgTypes[18]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use WriteBackupFileResponse.ProtoReflect.Descriptor instead.
+func (*WriteBackupFileResponse) Descriptor() ([]byte, []int) {
+	return file_skein_v1_backupdestination_proto_rawDescGZIP(), []int{18}
+}
+
+type RemoveBackupFileRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Directory     *MarkedDirectory       `protobuf:"bytes,1,opt,name=directory,proto3" json:"directory,omitempty"`
+	Name          string                 `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RemoveBackupFileRequest) Reset() {
+	*x = RemoveBackupFileRequest{}
+	mi := &file_skein_v1_backupdestination_proto_msgTypes[19]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RemoveBackupFileRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RemoveBackupFileRequest) ProtoMessage() {}
+
+func (x *RemoveBackupFileRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_skein_v1_backupdestination_proto_msgTypes[19]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RemoveBackupFileRequest.ProtoReflect.Descriptor instead.
+func (*RemoveBackupFileRequest) Descriptor() ([]byte, []int) {
+	return file_skein_v1_backupdestination_proto_rawDescGZIP(), []int{19}
+}
+
+func (x *RemoveBackupFileRequest) GetDirectory() *MarkedDirectory {
+	if x != nil {
+		return x.Directory
+	}
+	return nil
+}
+
+func (x *RemoveBackupFileRequest) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+type RemoveBackupFileResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RemoveBackupFileResponse) Reset() {
+	*x = RemoveBackupFileResponse{}
+	mi := &file_skein_v1_backupdestination_proto_msgTypes[20]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RemoveBackupFileResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RemoveBackupFileResponse) ProtoMessage() {}
+
+func (x *RemoveBackupFileResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_skein_v1_backupdestination_proto_msgTypes[20]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RemoveBackupFileResponse.ProtoReflect.Descriptor instead.
+func (*RemoveBackupFileResponse) Descriptor() ([]byte, []int) {
+	return file_skein_v1_backupdestination_proto_rawDescGZIP(), []int{20}
+}
+
 var File_skein_v1_backupdestination_proto protoreflect.FileDescriptor
 
 const file_skein_v1_backupdestination_proto_rawDesc = "" +
 	"\n" +
-	" skein/v1/backupdestination.proto\x12\bskein.v1\"\x10\n" +
-	"\x0eScheduleTarget\"\x14\n" +
-	"\x12ScheduleTargetInfoB\x9a\x01\n" +
+	" skein/v1/backupdestination.proto\x12\bskein.v1\"?\n" +
+	"\x0eScheduleTarget\x12\x12\n" +
+	"\x04node\x18\x01 \x01(\tR\x04node\x12\x19\n" +
+	"\bhost_key\x18\x02 \x01(\tR\ahostKey\"j\n" +
+	"\x12ScheduleTargetInfo\x12\x12\n" +
+	"\x04node\x18\x01 \x01(\tR\x04node\x12\x19\n" +
+	"\bhost_key\x18\x02 \x01(\tR\ahostKey\x12%\n" +
+	"\x0eauthorized_key\x18\x03 \x01(\tR\rauthorizedKey\"D\n" +
+	"\n" +
+	"ClientHost\x12\x1d\n" +
+	"\n" +
+	"machine_id\x18\x01 \x01(\tR\tmachineId\x12\x17\n" +
+	"\aboot_id\x18\x02 \x01(\tR\x06bootId\"\x84\x02\n" +
+	"\x1fPrepareBackupDestinationRequest\x12 \n" +
+	"\vdestination\x18\x01 \x01(\tR\vdestination\x120\n" +
+	"\x06target\x18\x02 \x01(\v2\x18.skein.v1.ScheduleTargetR\x06target\x12(\n" +
+	"\x04host\x18\x03 \x01(\v2\x14.skein.v1.ClientHostR\x04host\x12!\n" +
+	"\fwas_relative\x18\x04 \x01(\bR\vwasRelative\x12\x1f\n" +
+	"\vhad_backups\x18\x05 \x01(\bR\n" +
+	"hadBackups\x12\x1f\n" +
+	"\vallow_empty\x18\x06 \x01(\bR\n" +
+	"allowEmpty\"\xb4\x01\n" +
+	" PrepareBackupDestinationResponse\x124\n" +
+	"\x06target\x18\x01 \x01(\v2\x1c.skein.v1.ScheduleTargetInfoR\x06target\x12\x1f\n" +
+	"\vkey_refused\x18\x02 \x01(\bR\n" +
+	"keyRefused\x12\x18\n" +
+	"\aemptied\x18\x03 \x01(\bR\aemptied\x12\x1f\n" +
+	"\vshares_disk\x18\x04 \x01(\bR\n" +
+	"sharesDisk\"\\\n" +
+	"\x1cLocateBackupDirectoryRequest\x12\x12\n" +
+	"\x04path\x18\x01 \x01(\tR\x04path\x12(\n" +
+	"\x04host\x18\x02 \x01(\v2\x14.skein.v1.ClientHostR\x04host\"T\n" +
+	"\x1dLocateBackupDirectoryResponse\x12\x12\n" +
+	"\x04node\x18\x01 \x01(\tR\x04node\x12\x1f\n" +
+	"\vshares_disk\x18\x02 \x01(\bR\n" +
+	"sharesDisk\">\n" +
+	"\x0fMarkedDirectory\x12\x12\n" +
+	"\x04path\x18\x01 \x01(\tR\x04path\x12\x17\n" +
+	"\amark_id\x18\x02 \x01(\tR\x06markId\"R\n" +
+	"\x1dInspectBackupDirectoryRequest\x12\x12\n" +
+	"\x04path\x18\x01 \x01(\tR\x04path\x12\x1d\n" +
+	"\n" +
+	"data_paths\x18\x02 \x03(\tR\tdataPaths\"Z\n" +
+	"\x1eInspectBackupDirectoryResponse\x12\x17\n" +
+	"\amark_id\x18\x01 \x01(\tR\x06markId\x12\x1f\n" +
+	"\vshares_disk\x18\x02 \x01(\bR\n" +
+	"sharesDisk\"W\n" +
+	"\x1aMarkBackupDirectoryRequest\x12\x12\n" +
+	"\x04path\x18\x01 \x01(\tR\x04path\x12%\n" +
+	"\x0eexpect_backups\x18\x02 \x01(\bR\rexpectBackups\"7\n" +
+	"\x1bMarkBackupDirectoryResponse\x12\x18\n" +
+	"\aemptied\x18\x01 \x01(\bR\aemptied\"Q\n" +
+	"\x16ListBackupFilesRequest\x127\n" +
+	"\tdirectory\x18\x01 \x01(\v2\x19.skein.v1.MarkedDirectoryR\tdirectory\"K\n" +
+	"\x17ListBackupFilesResponse\x120\n" +
+	"\x05files\x18\x01 \x03(\v2\x1a.skein.v1.StoredBackupFileR\x05files\"h\n" +
+	"\x10StoredBackupFile\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12\x12\n" +
+	"\x04size\x18\x02 \x01(\x03R\x04size\x12,\n" +
+	"\x12modified_unix_nano\x18\x03 \x01(\x03R\x10modifiedUnixNano\"\x94\x01\n" +
+	"\x15ReadBackupFileRequest\x127\n" +
+	"\tdirectory\x18\x01 \x01(\v2\x19.skein.v1.MarkedDirectoryR\tdirectory\x12\x12\n" +
+	"\x04name\x18\x02 \x01(\tR\x04name\x12\x16\n" +
+	"\x06offset\x18\x03 \x01(\x03R\x06offset\x12\x16\n" +
+	"\x06length\x18\x04 \x01(\x03R\x06length\".\n" +
+	"\x16ReadBackupFileResponse\x12\x14\n" +
+	"\x05chunk\x18\x01 \x01(\fR\x05chunk\"\xb1\x01\n" +
+	"\x16WriteBackupFileRequest\x127\n" +
+	"\tdirectory\x18\x01 \x01(\v2\x19.skein.v1.MarkedDirectoryR\tdirectory\x12\x12\n" +
+	"\x04name\x18\x02 \x01(\tR\x04name\x12\x18\n" +
+	"\alimited\x18\x03 \x01(\bR\alimited\x12\x14\n" +
+	"\x05chunk\x18\x04 \x01(\fR\x05chunk\x12\x1a\n" +
+	"\bcomplete\x18\x05 \x01(\bR\bcomplete\"\x19\n" +
+	"\x17WriteBackupFileResponse\"f\n" +
+	"\x17RemoveBackupFileRequest\x127\n" +
+	"\tdirectory\x18\x01 \x01(\v2\x19.skein.v1.MarkedDirectoryR\tdirectory\x12\x12\n" +
+	"\x04name\x18\x02 \x01(\tR\x04name\"\x1a\n" +
+	"\x18RemoveBackupFileResponse2\xf7\x01\n" +
+	"\x18BackupDestinationService\x12q\n" +
+	"\x18PrepareBackupDestination\x12).skein.v1.PrepareBackupDestinationRequest\x1a*.skein.v1.PrepareBackupDestinationResponse\x12h\n" +
+	"\x15LocateBackupDirectory\x12&.skein.v1.LocateBackupDirectoryRequest\x1a'.skein.v1.LocateBackupDirectoryResponse2\xd3\x04\n" +
+	"\x1aBackupDirectoryPeerService\x12k\n" +
+	"\x16InspectBackupDirectory\x12'.skein.v1.InspectBackupDirectoryRequest\x1a(.skein.v1.InspectBackupDirectoryResponse\x12b\n" +
+	"\x13MarkBackupDirectory\x12$.skein.v1.MarkBackupDirectoryRequest\x1a%.skein.v1.MarkBackupDirectoryResponse\x12X\n" +
+	"\x0fListBackupFiles\x12 .skein.v1.ListBackupFilesRequest\x1a!.skein.v1.ListBackupFilesResponse0\x01\x12U\n" +
+	"\x0eReadBackupFile\x12\x1f.skein.v1.ReadBackupFileRequest\x1a .skein.v1.ReadBackupFileResponse0\x01\x12X\n" +
+	"\x0fWriteBackupFile\x12 .skein.v1.WriteBackupFileRequest\x1a!.skein.v1.WriteBackupFileResponse(\x01\x12Y\n" +
+	"\x10RemoveBackupFile\x12!.skein.v1.RemoveBackupFileRequest\x1a\".skein.v1.RemoveBackupFileResponseB\x9a\x01\n" +
 	"\fcom.skein.v1B\x16BackupdestinationProtoP\x01Z1github.com/skein-dev/skein/proto/skein/v1;skeinv1\xa2\x02\x03SXX\xaa\x02\bSkein.V1\xca\x02\bSkein\\V1\xe2\x02\x14Skein\\V1\\GPBMetadata\xea\x02\tSkein::V1b\x06proto3"
 
 var (
@@ -116,17 +1268,61 @@ func file_skein_v1_backupdestination_proto_rawDescGZIP() []byte {
 	return file_skein_v1_backupdestination_proto_rawDescData
 }
 
-var file_skein_v1_backupdestination_proto_msgTypes = make([]protoimpl.MessageInfo, 2)
+var file_skein_v1_backupdestination_proto_msgTypes = make([]protoimpl.MessageInfo, 21)
 var file_skein_v1_backupdestination_proto_goTypes = []any{
-	(*ScheduleTarget)(nil),     // 0: skein.v1.ScheduleTarget
-	(*ScheduleTargetInfo)(nil), // 1: skein.v1.ScheduleTargetInfo
+	(*ScheduleTarget)(nil),                   // 0: skein.v1.ScheduleTarget
+	(*ScheduleTargetInfo)(nil),               // 1: skein.v1.ScheduleTargetInfo
+	(*ClientHost)(nil),                       // 2: skein.v1.ClientHost
+	(*PrepareBackupDestinationRequest)(nil),  // 3: skein.v1.PrepareBackupDestinationRequest
+	(*PrepareBackupDestinationResponse)(nil), // 4: skein.v1.PrepareBackupDestinationResponse
+	(*LocateBackupDirectoryRequest)(nil),     // 5: skein.v1.LocateBackupDirectoryRequest
+	(*LocateBackupDirectoryResponse)(nil),    // 6: skein.v1.LocateBackupDirectoryResponse
+	(*MarkedDirectory)(nil),                  // 7: skein.v1.MarkedDirectory
+	(*InspectBackupDirectoryRequest)(nil),    // 8: skein.v1.InspectBackupDirectoryRequest
+	(*InspectBackupDirectoryResponse)(nil),   // 9: skein.v1.InspectBackupDirectoryResponse
+	(*MarkBackupDirectoryRequest)(nil),       // 10: skein.v1.MarkBackupDirectoryRequest
+	(*MarkBackupDirectoryResponse)(nil),      // 11: skein.v1.MarkBackupDirectoryResponse
+	(*ListBackupFilesRequest)(nil),           // 12: skein.v1.ListBackupFilesRequest
+	(*ListBackupFilesResponse)(nil),          // 13: skein.v1.ListBackupFilesResponse
+	(*StoredBackupFile)(nil),                 // 14: skein.v1.StoredBackupFile
+	(*ReadBackupFileRequest)(nil),            // 15: skein.v1.ReadBackupFileRequest
+	(*ReadBackupFileResponse)(nil),           // 16: skein.v1.ReadBackupFileResponse
+	(*WriteBackupFileRequest)(nil),           // 17: skein.v1.WriteBackupFileRequest
+	(*WriteBackupFileResponse)(nil),          // 18: skein.v1.WriteBackupFileResponse
+	(*RemoveBackupFileRequest)(nil),          // 19: skein.v1.RemoveBackupFileRequest
+	(*RemoveBackupFileResponse)(nil),         // 20: skein.v1.RemoveBackupFileResponse
 }
 var file_skein_v1_backupdestination_proto_depIdxs = []int32{
-	0, // [0:0] is the sub-list for method output_type
-	0, // [0:0] is the sub-list for method input_type
-	0, // [0:0] is the sub-list for extension type_name
-	0, // [0:0] is the sub-list for extension extendee
-	0, // [0:0] is the sub-list for field type_name
+	0,  // 0: skein.v1.PrepareBackupDestinationRequest.target:type_name -> skein.v1.ScheduleTarget
+	2,  // 1: skein.v1.PrepareBackupDestinationRequest.host:type_name -> skein.v1.ClientHost
+	1,  // 2: skein.v1.PrepareBackupDestinationResponse.target:type_name -> skein.v1.ScheduleTargetInfo
+	2,  // 3: skein.v1.LocateBackupDirectoryRequest.host:type_name -> skein.v1.ClientHost
+	7,  // 4: skein.v1.ListBackupFilesRequest.directory:type_name -> skein.v1.MarkedDirectory
+	14, // 5: skein.v1.ListBackupFilesResponse.files:type_name -> skein.v1.StoredBackupFile
+	7,  // 6: skein.v1.ReadBackupFileRequest.directory:type_name -> skein.v1.MarkedDirectory
+	7,  // 7: skein.v1.WriteBackupFileRequest.directory:type_name -> skein.v1.MarkedDirectory
+	7,  // 8: skein.v1.RemoveBackupFileRequest.directory:type_name -> skein.v1.MarkedDirectory
+	3,  // 9: skein.v1.BackupDestinationService.PrepareBackupDestination:input_type -> skein.v1.PrepareBackupDestinationRequest
+	5,  // 10: skein.v1.BackupDestinationService.LocateBackupDirectory:input_type -> skein.v1.LocateBackupDirectoryRequest
+	8,  // 11: skein.v1.BackupDirectoryPeerService.InspectBackupDirectory:input_type -> skein.v1.InspectBackupDirectoryRequest
+	10, // 12: skein.v1.BackupDirectoryPeerService.MarkBackupDirectory:input_type -> skein.v1.MarkBackupDirectoryRequest
+	12, // 13: skein.v1.BackupDirectoryPeerService.ListBackupFiles:input_type -> skein.v1.ListBackupFilesRequest
+	15, // 14: skein.v1.BackupDirectoryPeerService.ReadBackupFile:input_type -> skein.v1.ReadBackupFileRequest
+	17, // 15: skein.v1.BackupDirectoryPeerService.WriteBackupFile:input_type -> skein.v1.WriteBackupFileRequest
+	19, // 16: skein.v1.BackupDirectoryPeerService.RemoveBackupFile:input_type -> skein.v1.RemoveBackupFileRequest
+	4,  // 17: skein.v1.BackupDestinationService.PrepareBackupDestination:output_type -> skein.v1.PrepareBackupDestinationResponse
+	6,  // 18: skein.v1.BackupDestinationService.LocateBackupDirectory:output_type -> skein.v1.LocateBackupDirectoryResponse
+	9,  // 19: skein.v1.BackupDirectoryPeerService.InspectBackupDirectory:output_type -> skein.v1.InspectBackupDirectoryResponse
+	11, // 20: skein.v1.BackupDirectoryPeerService.MarkBackupDirectory:output_type -> skein.v1.MarkBackupDirectoryResponse
+	13, // 21: skein.v1.BackupDirectoryPeerService.ListBackupFiles:output_type -> skein.v1.ListBackupFilesResponse
+	16, // 22: skein.v1.BackupDirectoryPeerService.ReadBackupFile:output_type -> skein.v1.ReadBackupFileResponse
+	18, // 23: skein.v1.BackupDirectoryPeerService.WriteBackupFile:output_type -> skein.v1.WriteBackupFileResponse
+	20, // 24: skein.v1.BackupDirectoryPeerService.RemoveBackupFile:output_type -> skein.v1.RemoveBackupFileResponse
+	17, // [17:25] is the sub-list for method output_type
+	9,  // [9:17] is the sub-list for method input_type
+	9,  // [9:9] is the sub-list for extension type_name
+	9,  // [9:9] is the sub-list for extension extendee
+	0,  // [0:9] is the sub-list for field type_name
 }
 
 func init() { file_skein_v1_backupdestination_proto_init() }
@@ -140,9 +1336,9 @@ func file_skein_v1_backupdestination_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_skein_v1_backupdestination_proto_rawDesc), len(file_skein_v1_backupdestination_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   2,
+			NumMessages:   21,
 			NumExtensions: 0,
-			NumServices:   0,
+			NumServices:   2,
 		},
 		GoTypes:           file_skein_v1_backupdestination_proto_goTypes,
 		DependencyIndexes: file_skein_v1_backupdestination_proto_depIdxs,
