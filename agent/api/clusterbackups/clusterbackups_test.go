@@ -303,9 +303,9 @@ func TestNamespaceBackupIncludesDependencies(t *testing.T) {
 
 func TestMissingDataIsNeverDroppedSilently(t *testing.T) {
 	for name, c := range map[string]struct {
-		change func(*world)
-		fails  bool
-		want   string
+		change     func(*world)
+		incomplete bool
+		want       string
 	}{
 		"lost node":      {func(w *world) { w.bind("wal", "gone") }, true, "shop/wal is on node gone"},
 		"missing layer":  {func(w *world) { delete(w.blobs.data, digest.FromString("layer").String()) }, true, "image db:1 is unavailable"},
@@ -328,12 +328,12 @@ func TestMissingDataIsNeverDroppedSilently(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			w := startShop(t)
 			c.change(w)
-			b, err := w.export("")
-			if (err != nil) != c.fails {
-				t.Fatalf("error = %v, want failure: %v", err, c.fails)
+			b := w.mustExport("")
+			if (b.missing != "") != c.incomplete {
+				t.Fatalf("missing data = %q, want an incomplete backup: %v", b.missing, c.incomplete)
 			}
-			got := fmt.Sprint(err)
-			if err == nil {
+			got := b.missing
+			if !c.incomplete {
 				got = b.warnings
 			}
 			if !strings.Contains(got, c.want) {
@@ -526,9 +526,10 @@ func TestOnlyAdministratorsUseClusterBackups(t *testing.T) {
 		return apitest.ErrorOf(stream.Receive())
 	}
 	errs := []error{
-		apitest.ErrorOf(w.export("shop")),
 		apitest.ErrorOf(w.client.GetBackupSecret(t.Context(), &skeinv1.GetBackupSecretRequest{})),
 		exportBlocks(),
+		apitest.FirstError(w.client.ExportCluster(t.Context(), &skeinv1.ExportClusterRequest{})),
+		apitest.ErrorOf(w.client.SurveyHostPaths(t.Context(), &skeinv1.SurveyHostPathsRequest{})),
 		exportImage(),
 		apitest.ErrorOf(w.restore(&backup{}, &request{Phase: plan})),
 		apitest.ErrorOf(w.client.PutBackupSchedule(t.Context(), &skeinv1.PutBackupScheduleRequest{})),

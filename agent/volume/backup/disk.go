@@ -86,6 +86,7 @@ func (v *diskVolumes) Capture(
 	if err != nil {
 		return capture, time.Time{}, explainRead(err)
 	}
+	defer capture.Close()
 
 	var at time.Time
 	err = v.withHooks(ctx, volumeIDs(volumes), func(freezer replication.Freezer) error {

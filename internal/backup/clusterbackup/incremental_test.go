@@ -293,7 +293,7 @@ func TestOlderBuildsRefuseIncrementalBackups(t *testing.T) {
 	if err := json.Unmarshal(c.mem.files[r.ID+"/"+recordFile].data, &record); err != nil || record.Format < 2 || IsID(packsDir) {
 		t.Errorf("the record has format %d (%v)", record.Format, err)
 	}
-	c.mem.edit(r.ID+"/"+recordFile, func(b []byte) []byte { return bytes.Replace(b, []byte(`"format": 2`), []byte(`"format": 4`), 1) })
+	c.mem.edit(r.ID+"/"+recordFile, func(b []byte) []byte { return bytes.Replace(b, []byte(`"format": 2`), []byte(`"format": 99`), 1) })
 	c.scatter(1)
 	packs := c.mem.names(packsDir, "")
 	pruned, err := Prune(t.Context(), c.store, c.backUp().ID, Retention{})

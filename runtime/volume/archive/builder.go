@@ -18,7 +18,6 @@ type Builder struct {
 	store   blocks.Writer
 	meter   *backupsource.Meter
 	files   map[string]*storedFile
-	holes   int64 // what remains of holeBudget
 	buf     []byte
 	headers headerEncoder
 
@@ -42,7 +41,7 @@ func (s *storedFile) hasData(block int) bool { return s.ids[block] != blocks.ID{
 
 // NewBuilder returns a Builder that stores the blocks of files in store.
 func NewBuilder(ctx context.Context, store blocks.Writer) *Builder {
-	return &Builder{ctx: ctx, store: store, meter: backupsource.MeterOf(ctx), files: map[string]*storedFile{}, holes: holeBudget}
+	return &Builder{ctx: ctx, store: store, meter: backupsource.MeterOf(ctx), files: map[string]*storedFile{}}
 }
 
 // Begin implements replication.Destination.
@@ -62,7 +61,10 @@ func (b *Builder) Begin(f replication.File, fresh bool) error {
 	b.size = f.Size
 	b.blockSize = f.BlockSize()
 	b.fresh = fresh
-	b.check = newPlainChecksum(b.ctx)
+	b.check = nil
+	if f.Size <= maxPlainSize {
+		b.check = newPlainChecksum(b.ctx)
+	}
 	if seen {
 		return nil
 	}
@@ -97,11 +99,8 @@ func (b *Builder) canHash(offset int64) bool {
 	if b.check == nil {
 		return false
 	}
-	switch gap := offset - b.check.next; {
-	case gap == 0:
-	case b.fresh && gap <= b.holes:
-		b.holes -= gap
-	default:
+
+	if offset != b.check.next && !b.fresh {
 		b.check = nil
 	}
 	return b.check != nil

@@ -24,7 +24,7 @@ import (
 )
 
 const (
-	// maxPlainSize is the size of the largest file that StoreBlocks lists in SHA256SUMS. The IDs of the
+	// maxPlainSize is the size of the largest file that an archive of blocks lists in SHA256SUMS. The IDs of the
 	// blocks already cost one SHA-256 of all data, and another would halve the speed.
 	maxPlainSize = 64 << 10
 	// readSize is a multiple of every block size.

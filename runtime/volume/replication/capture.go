@@ -59,48 +59,103 @@ func (e *entry) file() File {
 	}
 }
 
-// A Capture reads a group of volumes at one point in time, as Send does, but without a replica. It
-// keeps only an index of the files, and leaves their content to a Destination.
+// A Capture reads volumes and trees of the host at one point in time, as Send does, but without a replica.
+// It keeps only an index of the files, and leaves their content to a Destination. It must be closed.
 type Capture struct {
 	store    *Store
 	members  []*capturer
 	unfrozen bool
 }
 
+// A Source is one member of a Capture.
+type Source struct {
+	Volume Member // ignored if Tree is set
+	Tree   *Tree
+	To     Destination
+	Since  *Baseline // what To has already; may be nil
+}
+
 // Capture makes the first pass over a group of volumes, which reads all of their data. dst[i]
 // receives members[i].
 func (s *Store) Capture(ctx context.Context, members []Member, dst []Destination) (*Capture, error) {
-	c := &Capture{store: s}
+	c := s.NewCapture()
 	for i, m := range members {
-		from, err := s.origin(m)
-		if err != nil {
-			return nil, err
-		}
-		c.members = append(c.members, &capturer{origin: from, dst: dst[i]})
-	}
-	for _, w := range c.members {
-		if _, err := w.livePass(ctx); err != nil {
+		if err := c.Add(ctx, Source{Volume: m, To: dst[i]}); err != nil {
+			c.Close()
 			return nil, err
 		}
 	}
 	return c, nil
 }
 
-// Finish sends what has changed since, and returns the point in time of the data. freeze is as in
-// Group; no Destination is called during the freeze. After ErrFreeze, Finish can be called again.
+// NewCapture returns a Capture without members.
+func (s *Store) NewCapture() *Capture { return &Capture{store: s} }
+
+// Add makes the first pass over a new member.
+func (c *Capture) Add(ctx context.Context, src Source) (err error) {
+	w := &capturer{origin: origin{store: c.store}, tree: src.Tree, dst: src.To}
+	if src.Tree == nil {
+		w.origin, err = c.store.origin(src.Volume)
+		if err != nil {
+			return err
+		}
+	}
+	if src.Since != nil {
+		w.sent = src.Since.index
+	}
+
+	if _, err := w.livePass(ctx); err != nil {
+		w.stopTracking()
+		return err
+	}
+	c.members = append(c.members, w)
+	return nil
+}
+
+// Close stops tracking changes. The results remain available.
+func (c *Capture) Close() {
+	for _, w := range c.members {
+		w.stopTracking()
+	}
+}
+
+// An Instant describes how a Capture reaches one point in time.
+type Instant struct {
+	Freeze    Freezer       // as in Group; no Destination is called during the freeze
+	MaxFreeze time.Duration // as in Group
+	// Always means that Freeze is called even if no file is changing, because it does other work too.
+	Always bool
+}
+
+// Finish sends what has changed since, and returns the point in time of the data. After ErrFreeze,
+// Finish can be called again.
 func (c *Capture) Finish(ctx context.Context, freeze Freezer) (time.Time, error) {
-	c.unfrozen = freeze == nil
-	p := &passes{Group: Group{Freeze: freeze}, spoolDir: c.store.dir}
+	return c.FinishAt(ctx, Instant{Freeze: freeze})
+}
+
+// FinishAt is like Finish, with more options.
+func (c *Capture) FinishAt(ctx context.Context, instant Instant) (time.Time, error) {
+	c.unfrozen = instant.Freeze == nil
+	p := &passes{Group: Group{Freeze: instant.Freeze, MaxFreeze: instant.MaxFreeze}, always: instant.Always, spoolDir: c.store.dir}
 	for _, w := range c.members {
 		p.members = append(p.members, w)
 	}
 	at, err := p.run(ctx, 2)
 	for _, w := range c.members {
-		if err == nil {
+		if err == nil && w.tree == nil {
 			_, err = w.owned() // a disk that was unmounted meanwhile looks like an empty volume
 		}
 	}
 	return at, err
+}
+
+// Baseline describes what the Destination of a member has received. It returns nil if an error has left
+// that unknown.
+func (c *Capture) Baseline(member int) *Baseline {
+	if x := c.members[member].sent; x != nil {
+		return &Baseline{index: x}
+	}
+	return nil
 }
 
 // Unfrozen reports whether the last call to Finish had no Freezer.
@@ -128,9 +183,13 @@ func (c *Capture) Files(member int) iter.Seq[File] {
 
 // A capturer is the passer for one member of a Capture.
 type capturer struct {
-	origin
-	dst  Destination
-	sent *index // the state of dst
+	origin // has only the store if tree is set
+	tree   *Tree
+	dst    Destination
+	sent   *index // the state of dst
+
+	tracker     *tracker // may be nil
+	untrackable bool
 
 	held      *index // the state of dst after release
 	heldCalls []call // one for each item of the spool
@@ -152,20 +211,63 @@ func (w *capturer) send(c call, data []byte) error {
 
 func (w *capturer) livePass(ctx context.Context) (r passResult, err error) {
 	start := time.Now()
-	s := &scan{}
+	if !w.tracker.isCurrent() {
+		w.startTracking()
+	}
+
+	s := &scan{last: w.sent, tracker: w.tracker}
 	w.sent, err = w.scan(ctx, s, func(c call, data []byte) error {
 		r.sent += int64(len(data))
 		return w.send(c, data)
 	})
+	if err != nil {
+		return r, err
+	}
+	if w.tracker != nil && !w.tracker.walked {
+		w.tracker.endWalk(w.sent)
+		r.walked = true
+	}
+
 	r.changed = s.dirty
 	r.read = s.read.Load()
 	r.took = time.Since(start) - s.waited
-	return r, err
+	return r, nil
+}
+
+// startTracking replaces the tracker, if the tree is known to be large.
+func (w *capturer) startTracking() {
+	w.untrackable = w.untrackable || w.tracker != nil && w.tracker.Failed()
+	w.stopTracking()
+
+	isLarge := w.sent != nil && len(w.sent.entries) >= minTracked
+	if isLarge && !w.untrackable {
+		w.tracker = newTracker()
+	}
+}
+
+func (w *capturer) stopTracking() {
+	if w.tracker != nil {
+		w.tracker.Close()
+		w.tracker = nil
+	}
 }
 
 func (w *capturer) hold(ctx context.Context, to *spool) (err error) {
 	w.heldCalls = nil
-	w.held, err = w.scan(ctx, &scan{frozen: true}, func(c call, data []byte) error {
+	w.held = w.sent
+	if w.tracker.isCurrent() {
+		w.held, err = w.scan(ctx, &scan{last: w.held, frozen: true, tracker: w.tracker}, w.spooler(to))
+		if err != nil || !w.tracker.stale {
+			return err
+		}
+	}
+	w.held, err = w.scan(ctx, &scan{last: w.held, frozen: true}, w.spooler(to))
+	return err
+}
+
+// spooler returns a function that delays a call until release.
+func (w *capturer) spooler(to *spool) func(call, []byte) error {
+	return func(c call, data []byte) error {
 		if to.size+len(data) > to.limit {
 			if err := w.store.checkSpace(int64(len(data))); errors.Is(err, ErrFull) {
 				return fmt.Errorf("%w (more than %d MiB)", ErrNoScratch, to.size>>20)
@@ -174,36 +276,48 @@ func (w *capturer) hold(ctx context.Context, to *spool) (err error) {
 			}
 		}
 		w.heldCalls = append(w.heldCalls, c)
-		return to.put(slices.Clone(data))
-	})
-	return err
+		return to.put(data)
+	}
 }
 
 func (w *capturer) release(ctx context.Context, from *spool) error {
 	calls := w.heldCalls
-	w.sent = w.held
+	held := w.held
+	w.sent = nil
 	w.held = nil
 	w.heldCalls = nil
-	return from.each(func(data []byte) error {
+	err := from.each(func(data []byte) error {
 		c := calls[0]
 		calls = calls[1:]
 		return cmp.Or(context.Cause(ctx), w.send(c, data))
 	})
+	if err == nil {
+		w.sent = held
+	}
+	return err
 }
 
-// scan runs a scan of the volume, and passes what differs from w.sent to emit.
+// scan runs a scan of the volume, and passes what differs from s.last to emit.
 func (w *capturer) scan(ctx context.Context, s *scan, emit func(call, []byte) error) (*index, error) {
 	out := &callSink{scan: s, emit: emit}
-	s.last = w.sent
-	s.remote = w.sent
+	s.remote = s.last
+	s.tree = w.tree
 	s.dst = out
 	s.ordered = true
-	x, err := s.run(ctx, filepath.Join(w.at.Dir, dataDir))
+
+	dir := filepath.Join(w.at.Dir, dataDir)
+	name := "volume " + w.ident.ID
+	if w.tree != nil {
+		dir = pathAt(int(w.tree.Dir.Fd()), "")
+		name = w.tree.Dir.Name()
+	}
+
+	x, err := s.run(ctx, dir)
 	if out.err != nil {
 		return nil, out.err
 	}
 	if err != nil {
-		return nil, fmt.Errorf("volume %s: %w", w.ident.ID, err)
+		return nil, fmt.Errorf("%s: %w", name, err)
 	}
 	return x, nil
 }

@@ -302,9 +302,14 @@ func load(path string) (*index, error) {
 	if err != nil {
 		return nil, err
 	}
+	return decodeIndex(body), nil
+}
+
+// decodeIndex parses the result of encode. It returns nil if that is corrupt.
+func decodeIndex(body []byte) *index {
 	tail := len(body) - len(sum{})
 	if tail < len(indexMagic) || string(body[:len(indexMagic)]) != indexMagic || xxh3.Hash128(body[:tail]).Bytes() != [16]byte(body[tail:]) {
-		return nil, nil
+		return nil
 	}
 	p := &parser{b: body[len(indexMagic):tail]}
 	sameClock := clock{boot: p.string(), bootTime: int64(p.uvarint())}.unchanged()
@@ -320,15 +325,22 @@ func load(path string) (*index, error) {
 		entries = append(entries, e)
 	}
 	if p.failed {
-		return nil, nil
+		return nil
 	}
 	x := newIndex(entries)
 	x.sum = &sum
-	return x, nil
+	return x
 }
 
 // save writes the index atomically.
 func (x *index) save(path string, durability atomicfile.Durability) error {
+	if durability == atomicfile.Synced {
+		return atomicfile.Write(path, x.encode())
+	}
+	return atomicfile.WriteUnsynced(path, x.encode())
+}
+
+func (x *index) encode() []byte {
 	now := readClock()
 	b := appendString([]byte(indexMagic), now.boot)
 	b = binary.AppendUvarint(b, uint64(now.bootTime))
@@ -347,11 +359,7 @@ func (x *index) save(path string, durability atomicfile.Durability) error {
 		b = binary.AppendUvarint(b, flags)
 	}
 	checksum := xxh3.Hash128(b).Bytes()
-	b = append(b, checksum[:]...)
-	if durability == atomicfile.Synced {
-		return atomicfile.Write(path, b)
-	}
-	return atomicfile.WriteUnsynced(path, b)
+	return append(b, checksum[:]...)
 }
 
 // clock identifies a boot and the setting of its wall clock. After a reboot or a clock step, a file

@@ -22,6 +22,8 @@ type passResult struct {
 	changed    bool          // some file differed from the previous pass
 	read, sent int64         // bytes
 	took       time.Duration // excluding the time spent sending
+	// walked means that the pass has started to track changes, so the next one will take less time.
+	walked bool
 }
 
 const (
@@ -34,6 +36,7 @@ type passes struct {
 	Group
 	members  []passer
 	spoolDir string
+	always   bool          // call Freeze even if no file is changing
 	frozen   time.Duration // duration of Freeze
 }
 
@@ -48,16 +51,19 @@ func (p *passes) run(ctx context.Context, n int) (time.Time, error) {
 			if err != nil {
 				return start, err
 			}
-			sum = passResult{sum.changed || r.changed, sum.read + r.read, sum.sent + r.sent, sum.took + r.took}
+			sum = passResult{sum.changed || r.changed, sum.read + r.read, sum.sent + r.sent, sum.took + r.took, sum.walked || r.walked}
 		}
-		if p.Freeze == nil || p.Await != nil || !sum.changed {
+		isStill := !sum.changed && !p.always
+		if p.Freeze == nil || p.Await != nil || isStill {
 			// No file has changed since an earlier pass read it, so all files had that content
 			// when this pass began.
 			return start, nil
 		}
 		// The first pass picks up all changes since the last transfer, so it says little about the
 		// final pass. Later passes see only files that change constantly.
-		if n > 1 && (n >= maxPasses || sum.read <= finalPassThreshold || sum.sent <= finalPassThreshold) {
+		isSmall := min(sum.read, sum.sent) <= finalPassThreshold
+		predictsFinal := n > 1 && !sum.walked
+		if n >= maxPasses || predictsFinal && isSmall {
 			return p.frozenPass(ctx, sum)
 		}
 	}

@@ -9,6 +9,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/skein-dev/skein/runtime/volume/watch"
 )
 
 // sink receives the file content that the receiver lacks.
@@ -33,6 +35,11 @@ type scan struct {
 	frozen bool
 	// ordered means that the sink needs the blocks of a fresh file in ascending order.
 	ordered bool
+
+	// tree is set for a tree of the host. Programs that are not frozen may write to it.
+	tree *Tree
+	// tracker may be nil. If it has walked the tree, the scan skips the files that have not changed.
+	tracker *tracker
 
 	ctx     context.Context // set by run
 	entries []*entry
@@ -68,13 +75,14 @@ func (s *scan) run(ctx context.Context, dir string) (*index, error) {
 		return nil, &fs.PathError{Op: "stat", Path: dir, Err: err}
 	}
 	s.device = st.device
+	s.watch(fd, "")
 	root, err := s.entry(fd, "", "", st, time.Now())
 	if err != nil {
 		_ = unix.Close(fd)
 		return nil, err
 	}
 	s.entries = append(s.entries, root)
-	if err := s.walkDir(fd, ""); err != nil {
+	if err := s.walkDir(fd, "", s.tracker != nil && s.tracker.walked); err != nil {
 		return nil, err
 	}
 	if s.last == nil || len(s.last.entries) != len(s.entries) {
@@ -93,12 +101,30 @@ func (s *scan) run(ctx context.Context, dir string) (*index, error) {
 	return x, nil
 }
 
-// walkDir scans the contents of a directory and closes fd.
-func (s *scan) walkDir(fd int, dirPath string) error {
+func (s *scan) watch(dirFD int, path string) {
+	if s.tracker != nil {
+		s.tracker.Add(dirFD, path)
+	}
+}
+
+// recheck makes the next scan examine a directory that has changed between e and the start of its watch.
+func (s *scan) recheck(dirFD int, e *entry) {
+	if s.tracker == nil {
+		return
+	}
+	st, err := statAt(dirFD, "", unix.AT_EMPTY_PATH)
+	if err != nil || st.stamp != e.seen || !e.trusted {
+		s.tracker.Touch(e.path)
+	}
+}
+
+// walkDir scans the contents of a directory and closes fd. tracked means that the tracker has all changes
+// in the directory since the previous scan.
+func (s *scan) walkDir(fd int, dirPath string, tracked bool) error {
 	dir := os.NewFile(uintptr(fd), dirPath)
 	defer dir.Close()
 	now := time.Now()
-	names, err := dir.Readdirnames(-1)
+	names, err := s.tree.list(dir)
 	if err != nil {
 		return withPath(dirPath, err)
 	}
@@ -111,17 +137,34 @@ func (s *scan) walkDir(fd int, dirPath string) error {
 		if dirPath != "" {
 			full = dirPath + "/" + name
 		}
-		if err := s.visit(fd, name, full, now); err != nil && (s.frozen || !isVanished(err)) {
+		if tracked && s.tracker.Of(full) == watch.None {
+			s.entries = append(s.entries, s.last.subtree(full)...)
+			continue
+		}
+
+		err := s.visit(fd, name, full, now, tracked)
+		mayVanish := !s.frozen || s.tree != nil
+		if mayVanish && isVanished(err) {
+			continue
+		}
+		if err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-func (s *scan) visit(fd int, name, full string, now time.Time) error {
+func (s *scan) visit(fd int, name, full string, now time.Time, tracked bool) error {
+	if s.tree.omits(full) {
+		return nil
+	}
+	s.tracker.visit()
 	st, err := statAt(fd, name, 0)
 	if err != nil {
 		return pathError("stat", full, err)
+	}
+	if st.mode&unix.S_IFMT == unix.S_IFDIR && s.tree.omitsDir(fd, name, full) {
+		return nil
 	}
 	if st.mode&unix.S_IFMT == unix.S_IFSOCK {
 		return nil // the process that owns a socket recreates it
@@ -141,7 +184,15 @@ func (s *scan) visit(fd int, name, full string, now time.Time) error {
 		return pathError("open", full, err)
 	}
 	s.entries = append(s.entries, e)
-	return s.walkDir(dirFD, full)
+
+	old := s.last.get(full)
+	isKnown := old.isDir() && old.seen.inode == st.inode
+	tracked = tracked && isKnown && s.tracker.Of(full) != watch.Replaced
+	if !tracked {
+		s.watch(dirFD, full)
+		s.recheck(dirFD, e)
+	}
+	return s.walkDir(dirFD, full, tracked)
 }
 
 // entry returns the entry for a file that was statted after now. It reuses the previous entry if
@@ -149,6 +200,7 @@ func (s *scan) visit(fd int, name, full string, now time.Time) error {
 func (s *scan) entry(fd int, name, full string, st status, now time.Time) (*entry, error) {
 	old := s.last.get(full)
 	if st.mode&unix.S_IFMT == unix.S_IFREG && st.links > 1 {
+		s.tracker.addLink(fileID{st.device, st.inode}, full)
 		if first, ok := s.links[fileID{st.device, st.inode}]; ok {
 			if old != nil && old.link == first {
 				return old, nil

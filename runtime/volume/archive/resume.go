@@ -1,0 +1,135 @@
+package archive
+
+import (
+	"encoding/binary"
+
+	"github.com/zeebo/xxh3"
+
+	"github.com/skein-dev/skein/internal/backup/blocks"
+	"github.com/skein-dev/skein/runtime/volume/replication"
+)
+
+// The state of a Builder has stateMagic, the length of an encoded Baseline, that Baseline, an entry for each
+// of its contents, and the XXH3-128 of all that. An entry has 1 if its checksum is plain and otherwise 0,
+// the checksum, and the IDs of the blocks that are not zeros.
+const stateMagic = "skein builder state 1\n"
+
+// State returns what Resume needs. base must describe what the Builder has received.
+func (b *Builder) State(base *replication.Baseline) ([]byte, error) {
+	if err := b.endFile(); err != nil {
+		return nil, err
+	}
+
+	encoded := base.Encode()
+	state := binary.AppendUvarint([]byte(stateMagic), uint64(len(encoded)))
+	state = append(state, encoded...)
+	for f := range base.Contents() {
+		stored := b.files[f.Path]
+		var plain byte
+		if stored.plain {
+			plain = 1
+		}
+
+		state = append(state, plain)
+		state = append(state, stored.sum[:]...)
+		for i := range f.Blocks() {
+			if _, hasData := f.BlockSum(i); hasData {
+				state = append(state, stored.ids[i][:]...)
+			}
+		}
+	}
+
+	check := xxh3.Hash128(state).Bytes()
+	return append(state, check[:]...), nil
+}
+
+// Resume makes a new Builder continue an earlier one whose store had the same Scheme. It returns the
+// Baseline for the Capture, which omits the files whose blocks are no longer stored. It returns nil if the
+// state is empty or damaged.
+func (b *Builder) Resume(state []byte) (*replication.Baseline, error) {
+	base, files := parseState(state)
+	if base == nil {
+		return nil, nil
+	}
+
+	lost, err := findLost(b.store, files)
+	if err != nil {
+		return nil, err
+	}
+	base.Forget(lost)
+	for path := range lost {
+		delete(files, path)
+	}
+
+	b.files = files
+	return base, nil
+}
+
+func parseState(state []byte) (*replication.Baseline, map[string]*storedFile) {
+	const checkSize = 16
+	end := len(state) - checkSize
+	if end < 0 || xxh3.Hash128(state[:end]).Bytes() != [checkSize]byte(state[end:]) {
+		return nil, nil
+	}
+
+	p := &cacheParser{rest: state[:end]}
+	if string(p.take(uint64(len(stateMagic)))) != stateMagic {
+		return nil, nil
+	}
+	base := replication.ParseBaseline(p.take(p.number()))
+	if base == nil {
+		return nil, nil
+	}
+
+	files := map[string]*storedFile{}
+	for f := range base.Contents() {
+		stored := &storedFile{ids: make([]blocks.ID, f.Blocks())}
+		stored.plain = p.number() == 1
+		copy(stored.sum[:], p.take(uint64(len(stored.sum))))
+		for i := range stored.ids {
+			if _, hasData := f.BlockSum(i); hasData {
+				copy(stored.ids[i][:], p.take(uint64(len(blocks.ID{}))))
+			}
+		}
+		files[f.Path] = stored
+	}
+	if p.failed || len(p.rest) > 0 {
+		return nil, nil
+	}
+	return base, files
+}
+
+// findLost returns the paths of the files with a block that store lacks.
+func findLost(store blocks.Writer, files map[string]*storedFile) (map[string]bool, error) {
+	lost := map[string]bool{}
+	var ids []blocks.ID
+	var paths []string // of each ID
+	ask := func() error {
+		stored, err := store.Has(ids)
+		for i, has := range stored {
+			if !has {
+				lost[paths[i]] = true
+			}
+		}
+
+		ids = ids[:0]
+		paths = paths[:0]
+		return err
+	}
+
+	for path, stored := range files {
+		for i, id := range stored.ids {
+			if stored.hasData(i) {
+				ids = append(ids, id)
+				paths = append(paths, path)
+			}
+			if len(ids) < askSize {
+				continue
+			}
+			if err := ask(); err != nil {
+				return nil, err
+			}
+		}
+	}
+	return lost, ask()
+}
