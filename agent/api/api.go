@@ -16,6 +16,7 @@ import (
 	objects "github.com/skein-dev/skein/agent/api/connect"
 	"github.com/skein-dev/skein/agent/api/dnszones"
 	"github.com/skein-dev/skein/agent/api/dockerprojects"
+	"github.com/skein-dev/skein/agent/api/hostrestores"
 	"github.com/skein-dev/skein/agent/api/images"
 	"github.com/skein-dev/skein/agent/api/inspection"
 	"github.com/skein-dev/skein/agent/api/kube"
@@ -62,6 +63,7 @@ type Server struct {
 	DockerProjects  *dockerprojects.Server
 	ProjectNetworks *projectnetworks.Server
 	PathMoves       *pathmoves.Server
+	HostRestores    *hostrestores.Server
 
 	kube                    *kube.Server
 	accountStreams          *callLimit
@@ -99,6 +101,7 @@ func New(cfg backend.Config, pages ...Page) *Server {
 	}
 	v.ClaimLister = clusterbackups.NewClaimLister(s.ClusterBackups)
 	s.PathMoves = pathmoves.New(b, v)
+	s.HostRestores = hostrestores.New(b)
 	s.DockerProjects = dockerprojects.New(b, s.Inspection)
 	s.ProjectNetworks = projectnetworks.New(b)
 	s.Diagnoser.Inspector = s.Inspection
@@ -144,12 +147,14 @@ func (s *Server) registerClientServices(server *connect.Server) {
 	s.ProjectCopies.Register(server)
 	s.ReleaseFiles.Register(server)
 	s.ClusterBackups.Register(server)
+	s.ClusterBackups.Destinations.Register(server)
 	s.Notifications.Register(server)
 	s.Maintenance.Register(server)
 	s.DNSZones.Register(server)
 	s.DockerProjects.Register(server)
 	s.ProjectNetworks.Register(server)
 	s.PathMoves.Register(server)
+	s.HostRestores.Register(server)
 }
 
 // root handles requests that match no RPC or page.
@@ -178,6 +183,8 @@ func (s *Server) NodeHandler() http.Handler {
 	s.DockerProjects.RegisterPeer(server)
 	s.ProjectNetworks.RegisterPeer(server)
 	s.PathMoves.RegisterPeer(server)
+	s.HostRestores.RegisterPeer(server)
+	s.ClusterBackups.Destinations.RegisterPeer(server)
 	connecthttp.Mount(mux, server, connecthttp.WithReadMaxBytes(maxMessage),
 		connecthttp.WithCompressors()) // compressing for each of 1,000 nodes would dominate the CPU cost
 
@@ -205,6 +212,8 @@ func (s *Server) NodeHandler() http.Handler {
 	mux.Handle("/"+skeinv1connect.DockerProjectServiceName+"/", s.authenticated(s.forwardedCaller, connectCall, s.forwarded(forwarded)))
 	mux.Handle("/"+skeinv1connect.ProjectNetworkServiceName+"/", s.authenticated(s.forwardedCaller, connectCall, s.forwarded(forwarded)))
 	mux.Handle("/"+skeinv1connect.PathMoveServiceName+"/", s.authenticated(s.forwardedCaller, connectCall, s.forwarded(forwarded)))
+	mux.Handle("/"+skeinv1connect.HostRestoreServiceName+"/", s.authenticated(s.forwardedCaller, connectCall, s.forwarded(forwarded)))
+	mux.Handle("/"+skeinv1connect.BackupDestinationServiceName+"/", s.authenticated(s.forwardedCaller, connectCall, s.forwarded(forwarded)))
 	mux.Handle("/"+skeinv1connect.UnknownVolumeServiceName+"/", s.authenticated(s.forwardedCaller, connectCall, s.forwarded(forwarded)))
 	mux.HandleFunc("GET "+objects.PathAudit, s.ServeAuditLog)
 	mux.Handle(pathKubernetes+"/", s.kubePeerHandler(s.forwardedCaller))

@@ -259,6 +259,8 @@ var procedures = map[string]procedure{
 	rpc.VolumeBackupServiceRestoreVolumeProcedure: byRequest("update", claimData, func(p *planner, req *skeinv1.RestoreVolumeRequest) {
 		p.claims(req.GetStart().GetNamespace(), req.GetStart().GetClaim())
 	}),
+	// Writing to a node's files is like granting host access.
+	rpc.HostRestoreServiceRestorePathsProcedure: restoring(func(p *planner, _ *skeinv1.RestorePathsRequest) { p.add(moveProjects.action) }),
 	rpc.StagedRestoreServiceRunRestoreProcedure: restoring(func(p *planner, req *skeinv1.RunRestoreRequest) {
 		for _, g := range req.GetStart().GetGroups() {
 			p.restoredClaims(g.GetNamespace())
@@ -375,20 +377,22 @@ var procedures = map[string]procedure{
 	rpc.ClusterServiceActivateBindingsProcedure: cluster("activate", "rbac.authorization.k8s.io", "clusterrolebindings"),
 	rpc.ClusterServiceAuditLogProcedure:         cluster("get", authz.APIGroup, authz.ResourceAuditLog),
 
-	rpc.ClusterServiceSaveSnapshotProcedure:               cluster("get", authz.APIGroup, authz.ResourceClusterBackups),
-	rpc.ClusterServiceRestoreSnapshotProcedure:            cluster("create", authz.APIGroup, authz.ResourceClusterBackups),
-	rpc.ClusterBackupServiceExportClusterProcedure:        cluster("get", authz.APIGroup, authz.ResourceClusterBackups),
-	rpc.ClusterBackupServiceExportImageProcedure:          cluster("get", authz.APIGroup, authz.ResourceClusterBackups),
-	rpc.ClusterBackupServiceSurveyHostPathsProcedure:      cluster("get", authz.APIGroup, authz.ResourceClusterBackups),
-	rpc.ClusterBackupServiceExportClusterBlocksProcedure:  cluster("get", authz.APIGroup, authz.ResourceClusterBackups),
-	rpc.ClusterBackupServiceGetBackupSecretProcedure:      cluster("get", authz.APIGroup, authz.ResourceClusterBackups),
-	rpc.ClusterBackupServiceRestoreClusterProcedure:       cluster("create", authz.APIGroup, authz.ResourceClusterBackups),
-	rpc.ClusterBackupServicePutBackupScheduleProcedure:    cluster("update", authz.APIGroup, authz.ResourceBackupSchedules),
-	rpc.ClusterBackupServiceRecordClusterBackupProcedure:  cluster("get", authz.APIGroup, authz.ResourceClusterBackups), // the end of an export
-	rpc.ClusterBackupServiceForgetClusterBackupProcedure:  cluster("get", authz.APIGroup, authz.ResourceClusterBackups), // like recording it
-	rpc.ClusterBackupServiceResumeBackupScheduleProcedure: cluster("update", authz.APIGroup, authz.ResourceBackupSchedules),
-	rpc.ClusterBackupServiceListBackupSchedulesProcedure:  cluster("list", authz.APIGroup, authz.ResourceBackupSchedules),
-	rpc.ClusterBackupServiceDeleteBackupScheduleProcedure: cluster("delete", authz.APIGroup, authz.ResourceBackupSchedules),
+	rpc.ClusterServiceSaveSnapshotProcedure:                       cluster("get", authz.APIGroup, authz.ResourceClusterBackups),
+	rpc.ClusterServiceRestoreSnapshotProcedure:                    cluster("create", authz.APIGroup, authz.ResourceClusterBackups),
+	rpc.ClusterBackupServiceExportClusterProcedure:                cluster("get", authz.APIGroup, authz.ResourceClusterBackups),
+	rpc.ClusterBackupServiceExportImageProcedure:                  cluster("get", authz.APIGroup, authz.ResourceClusterBackups),
+	rpc.BackupDestinationServicePrepareBackupDestinationProcedure: cluster("update", authz.APIGroup, authz.ResourceBackupSchedules),
+	rpc.BackupDestinationServiceLocateBackupDirectoryProcedure:    cluster("get", authz.APIGroup, authz.ResourceClusterBackups),
+	rpc.ClusterBackupServiceSurveyHostPathsProcedure:              cluster("get", authz.APIGroup, authz.ResourceClusterBackups),
+	rpc.ClusterBackupServiceExportClusterBlocksProcedure:          cluster("get", authz.APIGroup, authz.ResourceClusterBackups),
+	rpc.ClusterBackupServiceGetBackupSecretProcedure:              cluster("get", authz.APIGroup, authz.ResourceClusterBackups),
+	rpc.ClusterBackupServiceRestoreClusterProcedure:               cluster("create", authz.APIGroup, authz.ResourceClusterBackups),
+	rpc.ClusterBackupServicePutBackupScheduleProcedure:            cluster("update", authz.APIGroup, authz.ResourceBackupSchedules),
+	rpc.ClusterBackupServiceRecordClusterBackupProcedure:          cluster("get", authz.APIGroup, authz.ResourceClusterBackups), // the end of an export
+	rpc.ClusterBackupServiceForgetClusterBackupProcedure:          cluster("get", authz.APIGroup, authz.ResourceClusterBackups), // like recording it
+	rpc.ClusterBackupServiceResumeBackupScheduleProcedure:         cluster("update", authz.APIGroup, authz.ResourceBackupSchedules),
+	rpc.ClusterBackupServiceListBackupSchedulesProcedure:          cluster("list", authz.APIGroup, authz.ResourceBackupSchedules),
+	rpc.ClusterBackupServiceDeleteBackupScheduleProcedure:         cluster("delete", authz.APIGroup, authz.ResourceBackupSchedules),
 
 	rpc.MaintenanceServiceGetOperationProcedure:           readStatus,
 	rpc.MaintenanceServiceListHostsProcedure:              readStatus,

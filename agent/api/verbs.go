@@ -90,6 +90,9 @@ var connectCalls = map[string]call{
 	skeinv1connect.StagedRestoreServiceRunRestoreProcedure: {upload: true},
 	skeinv1connect.StagedRestoreServiceStageGroupProcedure: {verb: podAccess, upload: true},
 
+	skeinv1connect.HostRestoreServiceRestorePathsProcedure:                {verb: podAccess, upload: true},
+	skeinv1connect.BackupDestinationServiceLocateBackupDirectoryProcedure: {verb: podAccess},
+
 	skeinv1connect.VolumeSnapshotReadServiceReadSnapshotProcedure: {verb: podAccess},
 
 	skeinv1connect.ProjectCopyServiceFillProjectCopyProcedure: {upload: true},

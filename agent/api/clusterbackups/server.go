@@ -10,6 +10,7 @@ import (
 	"connectrpc.com/connect/v2"
 
 	"github.com/skein-dev/skein/agent/api/backend"
+	"github.com/skein-dev/skein/agent/api/backupdestinations"
 	"github.com/skein-dev/skein/agent/api/images"
 	"github.com/skein-dev/skein/internal/backup/backupsource"
 	"github.com/skein-dev/skein/internal/backup/blocks"
@@ -27,6 +28,9 @@ type Volumes interface {
 // Server backs up and restores the cluster.
 type Server struct {
 	*backend.Server
+	// Destinations opens the directories and SFTP servers of schedules.
+	Destinations *backupdestinations.Server
+
 	images    *images.Server
 	volumes   Volumes
 	transport http.RoundTripper // for requests to buckets
@@ -41,7 +45,7 @@ func New(b *backend.Server, i *images.Server, v Volumes) *Server {
 		transport = s3bucket.RemoteTransport()
 	}
 
-	return &Server{Server: b, images: i, volumes: v, transport: transport}
+	return &Server{Server: b, Destinations: backupdestinations.New(b), images: i, volumes: v, transport: transport}
 }
 
 // Register adds the service to server.

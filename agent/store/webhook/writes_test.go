@@ -350,7 +350,8 @@ var withoutRow = map[string]string{
 		UsageHistory Status Doctor PredictFailover CheckSurvival ListRouters CheckSites RouterLogs Logs ListVolumes SaveVolume VerifyBackup GetBackupProgress GetRestoreProgress ListBackups ListImages ListTokens
 		AuditLog SaveSnapshot ReadSnapshot UploadFiles CheckFiles ExportCluster ExportClusterBlocks SurveyHostPaths ExportImage GetBackupSecret ListBackupSchedules
 		ListNotifications ListZones TestNotificationTarget RemoveRemains ListHosts GetOperation GetFillProgress UploadPackage ListReleases AwaitUndo WatchRelease
-		PlanPathMove ListUnknownVolumes ListShownWarnings GetProjectNetwork ListForeignClients ExplainVisitor`,
+		PlanPathMove ListUnknownVolumes ListShownWarnings GetProjectNetwork ListForeignClients ExplainVisitor
+		PrepareBackupDestination LocateBackupDirectory`,
 	"it is for administrators, and returns a claim that was admitted before": "AdoptVolume",
 	"TestWebhooksGuardStreams covers them":                                   "Exec CopyIn CopyOut Attach PortForward",
 	"TestWebhooksAdmitEphemeralContainers covers it":                         "Debug",
@@ -366,7 +367,7 @@ var withoutRow = map[string]string{
 		StartUpgrade AbortUpgrade StartReboot AbortReboot SetRebootWindow AddZone UpdateZone TestZone TakeOverZone ReplaceRecords RemoveZone`,
 	"they concern only the data of mirrored volumes": `TakeVolumeSnapshot ListVolumeSnapshots DeleteVolumeSnapshot KeepVolumeSnapshot SkipResyncSnapshot PreviewVolumeRevert
 		RevertVolume`,
-	"they are restores, like the row for snapshots": "RestoreCluster RestoreVolume RunRestore StageGroup FillProjectCopy WriteFiles",
+	"they are restores, like the row for snapshots": "RestoreCluster RestoreVolume RunRestore StageGroup RestorePaths FillProjectCopy WriteFiles",
 	"the leader's controllers carry them out":       "ConvertVolume CopyVolume MoveVolume FailoverVolume Rebalance MovePaths",
 }
 

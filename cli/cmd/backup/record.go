@@ -38,7 +38,7 @@ func recordBackup(s *cmdutil.Session, c *cli.Context, cluster *client.Cluster, l
 
 // recordedName returns a name of the location that is valid in any working directory.
 func (location *backupLocation) recordedName() string {
-	if isBucket(location.name) {
+	if strings.Contains(location.name, "://") {
 		return location.name
 	}
 	return absolutePath(location.name)

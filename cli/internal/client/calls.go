@@ -20,9 +20,10 @@ var readOnly = map[string]bool{
 	rpc.ClusterServiceReviewAccessProcedure: true,
 	rpc.ClusterServiceAuditLogProcedure:     true,
 
-	rpc.ClusterBackupServiceGetBackupSecretProcedure:     true,
-	rpc.ClusterBackupServiceListBackupSchedulesProcedure: true,
-	rpc.ClusterBackupServiceSurveyHostPathsProcedure:     true,
+	rpc.ClusterBackupServiceGetBackupSecretProcedure:           true,
+	rpc.ClusterBackupServiceListBackupSchedulesProcedure:       true,
+	rpc.BackupDestinationServiceLocateBackupDirectoryProcedure: true,
+	rpc.ClusterBackupServiceSurveyHostPathsProcedure:           true,
 
 	rpc.DockerProjectServiceListDockerProjectsProcedure: true,
 

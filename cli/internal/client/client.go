@@ -65,6 +65,8 @@ type Cluster struct {
 	skeinv1connect.DockerProjectServiceClient
 	skeinv1connect.ProjectNetworkServiceClient
 	skeinv1connect.StagedRestoreServiceClient
+	skeinv1connect.BackupDestinationServiceClient
+	skeinv1connect.HostRestoreServiceClient
 	Server string // as configured: https://host:port or unix:///path
 	// ActiveServer returns the server in use, which differs from Server after a failover.
 	ActiveServer func() string
@@ -123,6 +125,8 @@ func Dial(target Target, command string, interceptors ...connect.ClientIntercept
 	result.DockerProjectServiceClient = skeinv1connect.NewDockerProjectServiceClient(client)
 	result.ProjectNetworkServiceClient = skeinv1connect.NewProjectNetworkServiceClient(client)
 	result.StagedRestoreServiceClient = skeinv1connect.NewStagedRestoreServiceClient(client)
+	result.HostRestoreServiceClient = skeinv1connect.NewHostRestoreServiceClient(client)
+	result.BackupDestinationServiceClient = skeinv1connect.NewBackupDestinationServiceClient(client)
 	result.NotificationServiceClient = skeinv1connect.NewNotificationServiceClient(client)
 	result.DNSServiceClient = skeinv1connect.NewDNSServiceClient(client)
 	result.ClusterBackupServiceClient = skeinv1connect.NewClusterBackupServiceClient(client)
