@@ -200,6 +200,7 @@ func (v volumeReplicas) ReportMirrors(ctx context.Context, node string, req *ske
 func (g *volumeGroup) newBackups() backend.Backups {
 	cfg := backup.Config{
 		Dir: filepath.Join(g.cfg.DataDir, "backups"), Transport: g.cfg.Host.Buckets, Now: g.cfg.Host.Now, Logger: g.cfg.Logger,
+		Format: g.cluster.format.Replicated,
 	}
 	pods := func() freeze.Pods { return g.node }
 	store, onDisk := g.runtime.volumes.(*volume.Store)
@@ -221,7 +222,7 @@ func (g *volumeGroup) newBackups() backend.Backups {
 		err = backups.Forget(func(id string) bool { return slices.Contains(existing, id) })
 	}
 	if err != nil {
-		g.cfg.Logger.Warn("cannot remove the backup indexes of deleted volumes", "err", err)
+		g.cfg.Logger.Warn("cannot remove the backup caches of deleted volumes", "err", err)
 	}
 	return backups
 }

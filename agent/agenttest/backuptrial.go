@@ -20,7 +20,7 @@ type backupFault struct {
 	encrypted bool // enable encryption before the damage
 	kind      damage
 	position  float64
-	base      bool // damage the full backup instead of the incremental one
+	inPack    bool // damage a pack instead of the backup's own files
 	verify    bool // verify the damaged backup before the next one is taken
 	newKey    bool // rotate the key before the next backup
 	// killAfter is the number of objects that a backup writes to the bucket before an agent is
@@ -30,15 +30,15 @@ type backupFault struct {
 }
 
 func drawBackupFault(seed uint64) backupFault {
-	const objectsPerBackup = 6 // an archive, a record and a checksum for each of two claims
+	const objectsPerBackup = 18 // seven files, a pack and its index for each of two claims
 	random := rand.New(rand.NewPCG(seed, 2))
 	oneIn := func(n int) bool { return random.IntN(n) == 0 }
-	damages := []damage{truncated, overwritten, bitRot, archiveDeleted, allDeleted}
+	damages := []damage{truncated, overwritten, bitRot, dataDeleted, allDeleted}
 	f := backupFault{
 		claim: random.IntN(2 * statefulReplicas), encrypted: oneIn(2), kind: damages[random.IntN(len(damages))], position: random.Float64(),
-		base: !oneIn(3), verify: oneIn(3), newKey: oneIn(4), killLeader: oneIn(2),
+		inPack: !oneIn(3), verify: oneIn(3), newKey: oneIn(4), killLeader: oneIn(2),
 	}
-	f.verify = f.verify || f.kind == bitRot // a listing does not read archives that look unchanged
+	f.verify = f.verify || f.kind == bitRot // a listing does not read objects that look unchanged
 	if oneIn(2) {
 		f.killAfter = 1 + random.Int64N(objectsPerBackup)
 	}
@@ -66,17 +66,14 @@ func (c *Cluster) damageBackup(f backupFault) {
 		return
 	}
 	victim := last.GetId()
-	if f.base {
-		victim = last.GetBase()
-	}
-	c.advance(checkInterval) // so that a rewritten archive is newer than its checksum
+	c.advance(checkInterval) // so that a rewritten object is newer than the backup
 	c.trace.add("FATE", "%s backup %s of %s: %+v", f.kind, victim, claim, f)
-	if err := c.bucket.damage(claim, last.GetVolume(), victim, f.kind, f.position); err != nil {
+	if err := c.bucket.damage(claim, last.GetVolume(), victim, f.inPack, f.kind, f.position); err != nil {
 		c.fail("damage a backup: %v", err)
 	}
 	problem := ""
 	if f.verify {
-		problem = c.verifyDamaged(claim, last.GetId(), f.kind == allDeleted && !f.base)
+		problem = c.verifyDamaged(claim, last.GetId(), f.kind == allDeleted && !f.inPack)
 	}
 	if f.newKey {
 		c.changeBackupKey()

@@ -5,6 +5,7 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
+	"fmt"
 	"math/rand/v2"
 	"os"
 	"path/filepath"
@@ -19,9 +20,8 @@ import (
 // A model volume is backed up as a directory with two files.
 const (
 	writesFile = "writes" // volumetest.Data as JSON
-	// staticFile never changes, so restoring an incremental backup requires the full backup. The
-	// file is incompressible, and large enough that the changes stay below half the size of the
-	// full backup.
+	// staticFile never changes, so restoring a backup requires a pack of an earlier one. The file is
+	// incompressible, and large enough that this pack is worth keeping.
 	staticFile = "static"
 )
 
@@ -66,9 +66,39 @@ func (v *backupVolumes) Snapshot(ctx context.Context, members []replication.Memb
 	})
 }
 
-// Capture fails, because the simulation creates no incremental cluster backups.
-func (*backupVolumes) Capture(context.Context, []replication.Member, []replication.Destination) (*replication.Capture, time.Time, error) {
-	return nil, time.Time{}, errors.ErrUnsupported
+// Capture reads directories that have the content of a Snapshot.
+func (v *backupVolumes) Capture(
+	ctx context.Context, members []replication.Member, dst []replication.Destination,
+) (capture *replication.Capture, at time.Time, err error) {
+	err = v.Snapshot(ctx, members, func(ctx context.Context, snapshots []backup.Snapshot) error {
+		at = snapshots[0].At
+		return v.inTempDir(func(root string) error {
+			for i, m := range members {
+				if err := moveToStore(snapshots[i].Dir, root, m); err != nil {
+					return err
+				}
+			}
+
+			capture, err = replication.Open(root).Capture(ctx, members, dst)
+			if err != nil {
+				return err
+			}
+			_, err = capture.Finish(ctx, func(ctx context.Context, read func(context.Context) error) error { return read(ctx) })
+			return err
+		})
+	})
+	return capture, at, err
+}
+
+// moveToStore makes dir the data of a volume in the replication.Store at root.
+func moveToStore(dir, root string, m replication.Member) error {
+	volume := filepath.Join(root, m.ID)
+	identity := fmt.Appendf(nil, `{"id": %q, "generation": %d}`, m.ID, m.Generation)
+	return errors.Join(
+		os.Mkdir(volume, 0o700),
+		os.WriteFile(filepath.Join(volume, "volume.json"), identity, 0o600),
+		os.Rename(dir, filepath.Join(volume, "data")),
+	)
 }
 
 // Replicas fails. It is not needed, because the model's disks always have room for a snapshot.

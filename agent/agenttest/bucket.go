@@ -6,6 +6,8 @@ import (
 	"io"
 	"net/http"
 	"net/http/httptest"
+	"path"
+	"slices"
 	"strconv"
 	"strings"
 	"sync"
@@ -132,43 +134,41 @@ func (c bucketClient) RoundTrip(req *http.Request) (*http.Response, error) {
 type damage string
 
 const (
-	truncated      damage = "truncate"
-	overwritten    damage = "flip a byte of"
-	bitRot         damage = "silently flip a byte of" // keeps the modification time
-	archiveDeleted damage = "delete the archive of"
-	allDeleted     damage = "delete all objects of"
+	truncated   damage = "truncate"
+	overwritten damage = "flip a byte of"
+	bitRot      damage = "silently flip a byte of" // keeps the modification time
+	dataDeleted damage = "delete the data of"
+	allDeleted  damage = "delete all objects of"
 )
 
-// damage corrupts or deletes the claim's backup with the given ID. position, in [0, 1), is the
-// relative offset of the damage in the archive.
-func (b *bucket) damage(claim, volume, id string, kind damage, position float64) error {
+// damage corrupts or deletes the list of blocks of the claim's backup with the given ID, or else the
+// largest pack that the backup needs. position, in [0, 1), is the relative offset of the damage.
+func (b *bucket) damage(claim, volume, id string, inPack bool, kind damage, position float64) error {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	prefix := claimPrefix(claim) + volume + "/" + id
-	list, err := b.objects.ListBucket(bucketName, &gofakes3.Prefix{HasPrefix: true, Prefix: prefix}, gofakes3.ListBucketPage{})
+
+	store := claimPrefix(claim) + volume + "/"
+	victim, siblings, err := b.find(store+id, "/volumes-1.list.zst.age")
+	if err == nil && inPack {
+		victim, siblings, err = b.findPack(store, path.Dir(victim.Key))
+	}
 	if err != nil {
 		return err
 	}
-	if len(list.Contents) == 0 {
-		return fmt.Errorf("no object starts with %s", prefix)
-	}
-	archive := list.Contents[0] // its key is a prefix of the other objects' keys
-	if kind == archiveDeleted || kind == allDeleted {
-		for _, o := range list.Contents {
-			if o == archive || kind == allDeleted && strings.HasPrefix(o.Key, archive.Key) {
-				if _, err := b.objects.DeleteObject(bucketName, o.Key); err != nil {
-					return err
-				}
+
+	if kind == dataDeleted || kind == allDeleted {
+		for _, o := range siblings {
+			if o != victim && kind != allDeleted {
+				continue
+			}
+			if _, err := b.objects.DeleteObject(bucketName, o.Key); err != nil {
+				return err
 			}
 		}
 		return nil
 	}
-	object, err := b.objects.GetObject(bucketName, archive.Key, nil)
-	if err != nil {
-		return err
-	}
-	defer object.Contents.Close()
-	data, err := io.ReadAll(object.Contents)
+
+	data, metadata, err := b.read(victim.Key)
 	if err != nil {
 		return err
 	}
@@ -180,9 +180,61 @@ func (b *bucket) damage(claim, volume, id string, kind damage, position float64)
 		data[at] ^= 0xff
 	}
 	if kind == bitRot {
-		b.clock.fixed = archive.LastModified.Time
+		b.clock.fixed = victim.LastModified.Time
 		defer func() { b.clock.fixed = time.Time{} }()
 	}
-	_, err = b.objects.PutObject(bucketName, archive.Key, object.Metadata, bytes.NewReader(data), int64(len(data)), nil)
+	_, err = b.objects.PutObject(bucketName, victim.Key, metadata, bytes.NewReader(data), int64(len(data)), nil)
 	return err
+}
+
+// find returns the objects with a prefix, and the first of them with a suffix.
+func (b *bucket) find(prefix, suffix string) (match *gofakes3.Content, all []*gofakes3.Content, _ error) {
+	list, err := b.objects.ListBucket(bucketName, &gofakes3.Prefix{HasPrefix: true, Prefix: prefix}, gofakes3.ListBucketPage{})
+	if err != nil {
+		return nil, nil, err
+	}
+
+	i := slices.IndexFunc(list.Contents, func(o *gofakes3.Content) bool { return strings.HasSuffix(o.Key, suffix) })
+	if i < 0 {
+		return nil, nil, fmt.Errorf("no object matches %s*%s", prefix, suffix)
+	}
+	return list.Contents[i], list.Contents, nil
+}
+
+// findPack is like find for the largest pack that the backup in a directory needs.
+func (b *bucket) findPack(store, dir string) (pack *gofakes3.Content, withIndex []*gofakes3.Content, _ error) {
+	list, _, err := b.read(dir + "/packs.txt")
+	if err != nil {
+		return nil, nil, err
+	}
+
+	largest := ""
+	largestSize := 0
+	for line := range strings.Lines(string(list)) {
+		var name string
+		var size int
+		if _, err := fmt.Sscan(line, &name, &size); err != nil {
+			return nil, nil, err
+		}
+		if size > largestSize {
+			largest, largestSize = name, size
+		}
+	}
+
+	pack, _, err = b.find(store+"packs/", largest+".age")
+	if err != nil {
+		return nil, nil, err
+	}
+	return b.find(strings.TrimSuffix(pack.Key, "age"), ".age")
+}
+
+func (b *bucket) read(key string) (data []byte, metadata map[string]string, _ error) {
+	object, err := b.objects.GetObject(bucketName, key, nil)
+	if err != nil {
+		return nil, nil, err
+	}
+	defer object.Contents.Close()
+
+	data, err = io.ReadAll(object.Contents)
+	return data, object.Metadata, err
 }

@@ -27,6 +27,7 @@ type Topic string
 const (
 	Failover      Topic = "failover"
 	Backup        Topic = "backup"
+	Encryption    Topic = "encryption"
 	Verify        Topic = "verify"
 	Token         Topic = "token"
 	Reboot        Topic = "reboot"
@@ -34,10 +35,12 @@ const (
 )
 
 // Topics lists all topics.
-func Topics() []Topic { return []Topic{Failover, Backup, Verify, Token, Reboot, Notifications} }
+func Topics() []Topic {
+	return []Topic{Failover, Backup, Encryption, Verify, Token, Reboot, Notifications}
+}
 
 // Namespaced reports whether each note of the topic concerns one namespace.
-func (t Topic) Namespaced() bool { return t == Failover || t == Backup }
+func (t Topic) Namespaced() bool { return t == Failover || t == Backup || t == Encryption }
 
 // Object returns the name under which the topic is silenced.
 func (t Topic) Object() string { return SilenceKind + "/" + string(t) }
@@ -93,7 +96,7 @@ func (f *Finder) Find(ctx context.Context, namespaces []string) (notes []Note, _
 		return nil, nil
 	}
 
-	checks := []func(context.Context) ([]Note, error){f.missingBackups, f.hostData, f.foreignClaims, f.expiringTokens}
+	checks := []func(context.Context) ([]Note, error){f.missingBackups, f.unencryptedBackups, f.hostData, f.foreignClaims, f.expiringTokens}
 	if len(namespaces) == 0 {
 		checks = append(checks, f.missingFailover, f.unverifiedBackups, f.dueReboots, f.missingTarget)
 	}

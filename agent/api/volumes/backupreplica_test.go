@@ -64,6 +64,7 @@ func TestBackupReadsOnlyUpdatedReplica(t *testing.T) {
 			if tc.updateFails {
 				n.update = &skeinv1.CopyVolumeResponse{Done: true, Problem: "n2 is down"}
 			}
+			w.Server.Cfg.Format = func() uint32 { return backupsource.PacksFormat - 1 }
 			w.Server.Cfg.Backups = n
 			w.Server.Cfg.Copies = n
 			w.Server.Cfg.Volumes = n
@@ -75,5 +76,18 @@ func TestBackupReadsOnlyUpdatedReplica(t *testing.T) {
 				t.Errorf("calls (-want +got):\n%s", diff)
 			}
 		})
+	}
+}
+
+func TestBackupInPacksNeedsNoReplica(t *testing.T) {
+	w := apitest.New(t)
+	n := &crowdedNode{free: 30}
+	w.Server.Cfg.Backups = n
+	w.Server.Cfg.Copies = n
+	w.Server.Cfg.Volumes = n
+
+	_, err := w.Server.StoreVolume(t.Context(), w.Server.Cfg.Name, &skeinv1.StoreVolumeRequest{Source: &skeinv1.BackupSource{Volume: "v"}})
+	if err != nil || len(n.calls) != 1 {
+		t.Errorf("StoreVolume() = %v after the calls %q, want one read of the volume", err, n.calls)
 	}
 }

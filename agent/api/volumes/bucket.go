@@ -12,6 +12,7 @@ import (
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/storage"
 	"github.com/skein-dev/skein/agent/object/storage/backup"
+	"github.com/skein-dev/skein/internal/backup/backupsource"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
@@ -74,7 +75,7 @@ func (b *backupHandler) RunBackup(ctx context.Context, req *skeinv1.RunBackupReq
 			out.Others[claim] = r.GetBackup()
 		}
 		if r.GetDamage() != "" {
-			out.Notices = append(out.Notices, prefix+r.GetDamage()+"; started a new chain")
+			out.Notices = append(out.Notices, prefix+r.GetDamage()+"; all data was stored again")
 		}
 		for _, notice := range r.GetNotices() {
 			out.Notices = append(out.Notices, prefix+notice)
@@ -125,6 +126,10 @@ func (s *Server) StoreVolume(ctx context.Context, node string, req *skeinv1.Stor
 			t.Identity = "" // encrypting for recipients needs no secret key
 		}
 	}
+	if s.Cfg.Format == nil || s.Cfg.Format() >= backupsource.PacksFormat {
+		return s.storeOn(ctx, node, req) // the node needs no room for a copy
+	}
+
 	var out *skeinv1.StoreVolumeResponse
 	notices, err := s.backUpWithRoom(ctx, node, sources, func(node string) (_ bool, err error) {
 		out, err = s.storeOn(ctx, node, req)

@@ -2,15 +2,24 @@
 // the user stores or to an S3 bucket. Scheduling, authorization and the mapping from claims to
 // volumes are handled elsewhere.
 //
-// In a bucket, each backup is one file, which is written atomically:
+// In a bucket, each volume has a store of package clusterbackup, whose backups have only its data:
+//
+//	PREFIX/NAMESPACE/CLAIM/VOLUME/2026-12-20T030000Z-5f3a9c/backup.json
+//	PREFIX/NAMESPACE/CLAIM/VOLUME/packs/SET/NAME.age
+//
+// The ID of such a backup in packs is the time in its name. The claims of a group have backups with the
+// same ID. The file backup.json.damaged records why a backup failed a check.
+//
+// Releases up to 0.7.0 stored chains of archives instead, which are still listed, restored, verified
+// and expired:
 //
 //	PREFIX/NAMESPACE/CLAIM/VOLUME/2026-12-20T030000Z-full.tar.zst
 //	PREFIX/NAMESPACE/CLAIM/VOLUME/2026-12-21T030000Z-changes-of-2026-12-20T030000Z.tar.zst
 //
-// An encrypted backup has the additional extension .age. Up to four small files have the same name
+// An encrypted archive has the additional extension .age. Up to four small files have the same name
 // plus a suffix:
 //
-//	.json          the record: the snapshot time, the size, the key and the other claims of the group
+//	.json          the record: the snapshot time, the size and the other claims of the group
 //	.sha256        the checksum, for "sha256sum -c"; it is written last and commits the backup
 //	.damaged       why the archive failed a check
 //	.damaged-data  the hashed names of the files that were already damaged on the volume
@@ -80,8 +89,10 @@ type Config struct {
 	Snapshots SnapshotReader
 	// Images receives the restores that ask for a mirrored volume. It may be nil.
 	Images Images
-	// Dir stores the index of each volume's last full backup, and the caches of mirrored volumes.
+	// Dir stores the packSecrets of each volume, and the caches of mirrored volumes.
 	Dir string
+	// Format returns the cluster's stored format. If it is nil, any format may be written.
+	Format func() uint32
 	// Transport is used to reach buckets. If it is nil, a default transport is used that refuses to
 	// connect to this host.
 	Transport http.RoundTripper
@@ -101,7 +112,7 @@ type Backups struct {
 
 	cacheMu sync.Mutex // held while a cache is written
 
-	filling sync.Map // the downloads of each volume that is being restored from a bucket
+	filling sync.Map // the source of each volume that is being restored from a bucket
 	storing sync.Map // the Meter of each volume that is being backed up to a bucket
 }
 

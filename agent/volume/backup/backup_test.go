@@ -19,6 +19,7 @@ import (
 	"github.com/johannesboyne/gofakes3"
 	"github.com/johannesboyne/gofakes3/backend/s3mem"
 
+	"github.com/skein-dev/skein/internal/backup/backupsource"
 	"github.com/skein-dev/skein/internal/backup/s3bucket"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 	"github.com/skein-dev/skein/runtime/volume/archive"
@@ -94,7 +95,10 @@ type fixture struct {
 	backups   *Backups
 	target    *skeinv1.BackupTarget
 	intercept atomic.Value // an interceptor
-	writes    atomic.Int32 // archive uploads
+	writes    atomic.Int32 // commits
+	mirrors   *fakeMirrors
+	// storeResolution is that of the modification times of a real server.
+	storeResolution time.Duration
 }
 
 // interceptor handles a request in place of the S3 server. It may be nil.
@@ -109,7 +113,7 @@ func newFixture(t *testing.T) *fixture {
 	}
 	store := gofakes3.New(memory, gofakes3.WithLogger(gofakes3.DiscardLog())).Server()
 	server := httptest.NewServer(http.HandlerFunc(func(rw http.ResponseWriter, r *http.Request) {
-		if r.Method == http.MethodPut && strings.HasSuffix(strings.TrimSuffix(r.URL.Path, encryptedExt), archiveExt) {
+		if r.Method == http.MethodPut && (strings.HasSuffix(r.URL.Path, manifestFile) || strings.HasSuffix(r.URL.Path, sumSuffix)) {
 			w.writes.Add(1)
 		}
 		if other, _ := w.intercept.Load().(interceptor); other != nil {
@@ -121,9 +125,15 @@ func newFixture(t *testing.T) *fixture {
 	t.Cleanup(server.Close)
 	w.backups = New(Config{Volumes: w, Now: w.Now, Transport: http.DefaultTransport, RetryFor: -1, Dir: filepath.Join(t.TempDir(), "state"), Logger: slog.New(slog.DiscardHandler)})
 	w.target = &skeinv1.BackupTarget{Bucket: "kept", Prefix: "p/default/data/", Endpoint: server.URL, Region: "us-east-1", AccessKey: "key", SecretKey: "secret"}
+	w.useMirrors()
 	w.write(t, "v1/f", "one")
 	w.write(t, "v1/large", strings.Repeat("0123456789abcdef", 1<<12))
 	return w
+}
+
+// beforeUpgradeIsFinal makes the cluster one that can return to release 0.7.0.
+func (w *fixture) beforeUpgradeIsFinal() {
+	w.backups.cfg.Format = func() uint32 { return backupsource.PacksFormat - 1 }
 }
 
 func (w *fixture) store(ctx context.Context, id string, full bool) (*skeinv1.StoreVolumeResponse, error) {
@@ -134,8 +144,9 @@ func (w *fixture) store(ctx context.Context, id string, full bool) (*skeinv1.Sto
 }
 
 const (
-	first  = "2026-12-20T030000Z"
-	second = "2026-12-21T030000Z"
+	first  = "2026-12-22T030000Z" // a Tuesday, so that all three are in one week
+	second = "2026-12-23T030000Z"
+	third  = "2026-12-24T030000Z"
 )
 
 func TestStoreAndRestore(t *testing.T) {
@@ -151,6 +162,7 @@ func TestStoreAndRestore(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			w := newFixture(t)
+			w.addBulk(t, "v1")
 			seal(w.target)
 			if _, err := w.store(t.Context(), first, false); err != nil {
 				t.Fatal(err)
@@ -160,11 +172,11 @@ func TestStoreAndRestore(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			if b := out.GetBackup(); b.GetBase() != first || b.GetSize() > 2000 {
+			if b := out.GetBackup(); b.GetBase() != first || b.GetSize() > bulkSize/2 {
 				t.Errorf("second backup = %v, want an incremental one", b)
 			}
 			if _, err := w.store(t.Context(), second, false); err != nil || w.writes.Load() != 2 {
-				t.Errorf("got %d archive uploads after a repeated request, want 2: %v", w.writes.Load(), err)
+				t.Errorf("got %d commits after a repeated request, want 2: %v", w.writes.Load(), err)
 			}
 			if len(w.target.GetRecipients()) > 0 {
 				_, err := w.backups.Fill(t.Context(), &skeinv1.FillVolumeStart{Volume: "v2", Target: w.target, From: second}, nil)
@@ -219,8 +231,30 @@ func refuse(code string, status int) func(http.ResponseWriter, *http.Request, ht
 	}
 }
 
+// isData reports whether a request is for an archive or a pack.
+func isData(r *http.Request) bool {
+	isPack := strings.Contains(r.URL.Path, "/packs/") && strings.HasSuffix(r.URL.Path, encryptedExt)
+	return isPack || strings.HasSuffix(r.URL.Path, archiveExt)
+}
+
+// inBothFormats runs a test with backups in packs, and with the archives that precede a final upgrade.
+func inBothFormats(t *testing.T, test func(t *testing.T, newFixture func(*testing.T) *fixture)) {
+	t.Run("packs", func(t *testing.T) { test(t, newFixture) })
+	t.Run("archives", func(t *testing.T) {
+		test(t, func(t *testing.T) *fixture {
+			w := newFixture(t)
+			w.beforeUpgradeIsFinal()
+			return w
+		})
+	})
+}
+
 func TestStoreBucketFailures(t *testing.T) {
 	t.Parallel()
+	inBothFormats(t, testStoreBucketFailures)
+}
+
+func testStoreBucketFailures(t *testing.T, newFixture func(*testing.T) *fixture) {
 	for name, tt := range map[string]struct {
 		handler func(http.ResponseWriter, *http.Request, http.Handler)
 		hint    string
@@ -228,13 +262,13 @@ func TestStoreBucketFailures(t *testing.T) {
 		"refuses":        {refuse("AccessDenied", http.StatusForbidden), "access key"},
 		"quota exceeded": {refuse("QuotaExceeded", http.StatusForbidden), "free up space"},
 		"aborted upload": {handler: func(w http.ResponseWriter, r *http.Request, store http.Handler) {
-			if strings.HasSuffix(r.URL.Path, archiveExt) && r.Method != http.MethodGet {
+			if isData(r) && r.Method != http.MethodGet {
 				panic(http.ErrAbortHandler)
 			}
 			store.ServeHTTP(w, r)
 		}},
 		"aborted download": {handler: func(w http.ResponseWriter, r *http.Request, store http.Handler) {
-			if strings.HasSuffix(r.URL.Path, archiveExt) && r.Method == http.MethodGet {
+			if isData(r) && r.Method == http.MethodGet {
 				w.Header().Set("Content-Length", "1000")
 				_, _ = io.WriteString(w, "half")
 				panic(http.ErrAbortHandler)
@@ -242,7 +276,7 @@ func TestStoreBucketFailures(t *testing.T) {
 			store.ServeHTTP(w, r)
 		}},
 		"corrupted object": {handler: func(w http.ResponseWriter, r *http.Request, store http.Handler) {
-			if !strings.HasSuffix(r.URL.Path, archiveExt) || r.Method != http.MethodGet {
+			if !isData(r) || r.Method != http.MethodGet {
 				store.ServeHTTP(w, r)
 				return
 			}
@@ -311,7 +345,7 @@ func TestRetention(t *testing.T) {
 		if base >= 0 {
 			s.base = formatID(day(base))
 		}
-		s.key = volume + "/" + s.String()
+		s.key = volume + "/" + fileName{id: s.id, base: s.base}.String()
 		return s
 	}
 	list := []*storedBackup{

@@ -8,10 +8,12 @@ import (
 	"io"
 	"maps"
 	"path"
+	"path/filepath"
 	"slices"
 	"strings"
 	"time"
 
+	"github.com/skein-dev/skein/internal/backup/clusterbackup"
 	"github.com/skein-dev/skein/internal/backup/s3bucket"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
@@ -19,11 +21,16 @@ import (
 // A directory is the part of an S3 bucket that holds one claim's backups.
 type directory struct {
 	target *skeinv1.BackupTarget
+	config s3bucket.Config
 	client *s3bucket.Bucket
+
+	// inventories has a key for each volume that list has found packs of. See inventory for the values.
+	inventories map[string]*clusterbackup.Inventory
+	rewritten   map[string]bool // set by list; see rewrittenSets
 }
 
 func (b *Backups) open(target *skeinv1.BackupTarget) (*directory, error) {
-	client, err := s3bucket.Open(s3bucket.Config{
+	config := s3bucket.Config{
 		Endpoint:     target.GetEndpoint(),
 		Region:       target.GetRegion(),
 		Bucket:       target.GetBucket(),
@@ -39,11 +46,12 @@ func (b *Backups) open(target *skeinv1.BackupTarget) (*directory, error) {
 		Retrying: func(err error, wait time.Duration) {
 			b.log.Warn("retrying a request to a backup bucket", "wait", wait, "err", err)
 		},
-	})
+	}
+	client, err := s3bucket.Open(config)
 	if err != nil {
 		return nil, err
 	}
-	return &directory{target: target, client: client}, nil
+	return &directory{target: target, config: config, client: client, inventories: map[string]*clusterbackup.Inventory{}}, nil
 }
 
 func (d *directory) String() string {
@@ -58,30 +66,25 @@ func (d *directory) list(ctx context.Context) ([]*storedBackup, error) {
 		return nil, err
 	}
 
+	d.rewritten = rewrittenSets(objects)
+
 	byKey := map[string]*storedBackup{}
 	for _, object := range objects {
-		parsed, ok := d.parseKey(object.Key)
-		if !ok {
+		parsed, suffix := d.parseKey(object.Key)
+		if parsed == nil {
+			d.noteStore(object.Key)
 			continue
 		}
 
-		archiveKey := strings.TrimSuffix(object.Key, parsed.suffix)
-		backup := byKey[archiveKey]
+		backup := byKey[parsed.key]
 		if backup == nil {
-			backup = &storedBackup{
-				key:       archiveKey,
-				volume:    parsed.volume,
-				id:        parsed.name.id,
-				base:      parsed.name.base,
-				encrypted: parsed.name.encrypted,
-				modified:  object.Modified,
-				files:     map[string]time.Time{},
-			}
-			byKey[archiveKey] = backup
+			backup = parsed
+			backup.modified = object.Modified
+			byKey[parsed.key] = backup
 		}
 
-		backup.files[parsed.suffix] = object.Modified
-		if parsed.suffix == archiveSuffix {
+		backup.files[suffix] = object.Modified
+		if suffix == archiveSuffix {
 			backup.size = object.Size
 			backup.modified = object.Modified
 		}
@@ -91,31 +94,66 @@ func (d *directory) list(ctx context.Context) ([]*storedBackup, error) {
 	return slices.SortedFunc(maps.Values(byKey), byIDAndKey), nil
 }
 
-// An objectKey is the parsed key of an object that belongs to a backup.
-type objectKey struct {
-	volume string
-	name   fileName // of the archive
-	suffix string   // one of suffixes
+// noteStore records the store that a pack belongs to, which may have no backup.
+func (d *directory) noteStore(key string) {
+	volume, file, ok := d.splitKey(key)
+	if _, known := d.inventories[volume]; ok && !known && isSharedFile(file) {
+		d.inventories[volume] = nil
+	}
 }
 
-// parseKey parses the key of any object that belongs to a backup. It returns false for other keys.
-func (d *directory) parseKey(key string) (objectKey, bool) {
-	rest, ok := strings.CutPrefix(key, d.target.GetPrefix())
-	if !ok {
-		return objectKey{}, false
-	}
-	volume, file, _ := strings.Cut(rest, "/")
+// splitKey splits the key of an object into its volume and the rest. It returns false for other keys.
+func (d *directory) splitKey(key string) (volume, rest string, ok bool) {
+	rest, ok = strings.CutPrefix(key, d.target.GetPrefix())
+	volume, rest, _ = strings.Cut(rest, "/")
+	return volume, rest, ok && isVolumeID(volume)
+}
 
-	suffix := archiveSuffix
+// isVolumeID reports whether a name can be one element of a path.
+func isVolumeID(name string) bool {
+	return filepath.IsLocal(name) && filepath.Base(name) == name && name != "."
+}
+
+// parseKey returns the backup that an object belongs to, without any objects, and the object's suffix.
+// It returns nil for other keys, and for packs.
+func (d *directory) parseKey(key string) (backup *storedBackup, suffix string) {
+	volume, file, ok := d.splitKey(key)
+	if !ok {
+		return nil, ""
+	}
+
+	if name, file, inDirectory := strings.Cut(file, "/"); inDirectory {
+		if !clusterbackup.IsID(name) || !isID(name[:len(idLayout)]) {
+			return nil, ""
+		}
+		suffix, ok = strings.CutPrefix(file, manifestFile)
+		if !ok {
+			suffix = "/" + file
+		}
+		return d.newPacked(volume, name), suffix
+	}
+
+	suffix = archiveSuffix
 	if ext := path.Ext(file); slices.Contains(suffixes, ext) {
 		suffix = ext
 	}
-
 	name, ok := parseName(strings.TrimSuffix(file, suffix))
 	if !ok {
-		return objectKey{}, false
+		return nil, ""
 	}
-	return objectKey{volume: volume, name: name, suffix: suffix}, true
+	return d.newArchive(volume, name), suffix
+}
+
+// newArchive returns a backup of a chain without any objects.
+func (d *directory) newArchive(volume string, name fileName) *storedBackup {
+	return &storedBackup{
+		key:       d.target.GetPrefix() + volume + "/" + name.String(),
+		volume:    volume,
+		id:        name.id,
+		base:      name.base,
+		encrypted: name.encrypted,
+		files:     map[string]time.Time{},
+	}
 }
 
 // lookUp lists the directory, and returns the committed backup with the given ID and the listing.
@@ -132,18 +170,35 @@ func (d *directory) lookUp(ctx context.Context, id string) (*storedBackup, []*st
 	return backup, list, nil
 }
 
-// read returns the archives that are needed to restore a backup. The caller must close them.
-func (d *directory) read(ctx context.Context, id string) (downloads, error) {
+// A source reads the archives that are needed to restore a backup.
+type source interface {
+	readers() []io.Reader
+	progress() (done, total int64)
+	close()
+}
+
+// read opens a backup. The caller must close the source.
+func (d *directory) read(ctx context.Context, id string) (*storedBackup, source, error) {
 	backup, list, err := d.lookUp(ctx, id)
 	if err != nil {
-		return nil, err
+		return nil, nil, err
 	}
 
-	chain, err := chainOf(list, backup)
-	if err != nil {
-		return nil, err
+	if !backup.isPacked() {
+		chain, err := chainOf(list, backup)
+		return backup, d.downloadChain(ctx, chain), err
 	}
-	return d.downloadChain(ctx, chain), nil
+
+	listed, err := d.findPacked(ctx, backup)
+	if err != nil {
+		return nil, nil, err
+	}
+	// A marked pack may have been repaired, and the restore detects whether it was.
+	if err := backup.setListed(listed); err != nil && !listed.Marked {
+		return nil, nil, err
+	}
+	download, err := d.downloadPacked(ctx, backup)
+	return backup, download, err
 }
 
 // maxSmallFile limits the size of the files next to an archive.
@@ -166,9 +221,34 @@ func (d *directory) writeSmall(ctx context.Context, backup *storedBackup, suffix
 	return d.client.Put(ctx, backup.key+suffix, bytes.NewReader(data), 0)
 }
 
-// remove deletes the objects of a backup. It deletes the checksum first, so that a partly deleted
-// backup is not committed.
+// inventory returns the inventory of a volume's store, as of the first call.
+func (d *directory) inventory(ctx context.Context, volume string) (*clusterbackup.Inventory, error) {
+	if inventory := d.inventories[volume]; inventory != nil {
+		return inventory, nil
+	}
+
+	store, err := d.store(volume)
+	if err != nil {
+		return nil, err
+	}
+	inventory, err := clusterbackup.TakeInventory(ctx, store)
+	if err != nil {
+		return nil, err
+	}
+	d.inventories[volume] = inventory
+	return inventory, nil
+}
+
+// remove deletes the objects of a backup, except for packs. A partly deleted backup is not committed.
 func (d *directory) remove(ctx context.Context, backup *storedBackup) error {
+	if backup.isPacked() {
+		inventory, err := d.inventory(ctx, backup.volume)
+		if err != nil {
+			return err
+		}
+		return inventory.Remove(ctx, backup.packed)
+	}
+
 	for _, suffix := range suffixes {
 		if !backup.has(suffix) {
 			continue

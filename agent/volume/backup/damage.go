@@ -8,7 +8,7 @@ import (
 	"strings"
 )
 
-// A damageError reports that an archive cannot be restored. Neither can any backup that is based on
+// A damageError reports that a backup cannot be restored. Neither can any backup that is based on
 // it.
 type damageError struct {
 	backup *storedBackup
@@ -16,7 +16,7 @@ type damageError struct {
 }
 
 func (e *damageError) Error() string {
-	if e.backup.isFull() {
+	if e.backup.isFull() && !e.backup.isPacked() {
 		return "the full backup " + e.backup.id + " " + e.reason
 	}
 	return "backup " + e.backup.id + " " + e.reason
@@ -71,14 +71,21 @@ func (d *directory) checkMark(ctx context.Context, backup *storedBackup) error {
 	return &damageError{backup: backup, reason: reason}
 }
 
-// checksumMismatch is the reason in a mark that needs no key to be found or ruled out. It is stored
-// in buckets, so it must not change.
-const checksumMismatch = "does not match its checksum"
+// These reasons are stored in buckets, so they must not change.
+const (
+	checksumMismatch = "does not match its checksum" // of an archive
+	damagedPrefix    = "is damaged: "                // followed by a problem with a file or a pack
+)
+
+// needsNoKey reports whether the damage can be found or ruled out without a key.
+func (e *damageError) needsNoKey() bool {
+	return e.reason == checksumMismatch || strings.HasPrefix(e.reason, damagedPrefix)
+}
 
 // checkKeyedMark is like checkMark, but returns only damage that matching checksums do not rule out.
 func (d *directory) checkKeyedMark(ctx context.Context, backup *storedBackup) error {
 	err := d.checkMark(ctx, backup)
-	if damage := asDamage(err); damage != nil && damage.reason == checksumMismatch {
+	if damage := asDamage(err); damage != nil && damage.needsNoKey() {
 		return nil
 	}
 	return err
@@ -86,7 +93,7 @@ func (d *directory) checkKeyedMark(ctx context.Context, backup *storedBackup) er
 
 // mark records damage in the bucket, so that the information survives the loss of the cluster.
 func (d *directory) mark(ctx context.Context, damage *damageError) error {
-	if damage.reason == checksumMismatch && asDamage(d.checkKeyedMark(ctx, damage.backup)) != nil {
+	if damage.needsNoKey() && asDamage(d.checkKeyedMark(ctx, damage.backup)) != nil {
 		return nil //nolint:nilerr // repairing the checksum must not clear the other damage
 	}
 	return d.writeSmall(ctx, damage.backup, damageSuffix, []byte(damage.reason+"\n"))

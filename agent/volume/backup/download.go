@@ -105,6 +105,14 @@ func (ds downloads) readers() []io.Reader {
 	return readers
 }
 
+func (ds downloads) progress() (done, total int64) {
+	for _, d := range ds {
+		done += d.done.Load()
+		total += d.backup.size
+	}
+	return done, total
+}
+
 func (ds downloads) close() {
 	for _, d := range ds {
 		d.close()

@@ -20,30 +20,6 @@ const workFactor = 15
 // maxWorkFactor limits the memory that decrypting a file can require to 256 MB.
 const maxWorkFactor = 18
 
-// keyRecorder wraps a recipient and records the file key. This lets a backup that is encrypted to a
-// public key be read back once for verification.
-type keyRecorder struct {
-	recipient age.Recipient
-	fileKey   []byte
-}
-
-// Wrap implements age.Recipient.
-func (r *keyRecorder) Wrap(fileKey []byte) ([]*age.Stanza, error) {
-	r.fileKey = slices.Clone(fileKey)
-	return r.recipient.Wrap(fileKey)
-}
-
-// WrapWithLabels forwards the recipient's labels, so that age still enforces its restrictions.
-func (r *keyRecorder) WrapWithLabels(fileKey []byte) ([]*age.Stanza, []string, error) {
-	r.fileKey = slices.Clone(fileKey)
-	if labeled, ok := r.recipient.(age.RecipientWithLabels); ok {
-		return labeled.WrapWithLabels(fileKey)
-	}
-
-	stanzas, err := r.recipient.Wrap(fileKey)
-	return stanzas, nil, err
-}
-
 // parseRecipients returns the recipients to which a target's backups are encrypted, or none if they
 // are not encrypted.
 func parseRecipients(target *skeinv1.BackupTarget) ([]age.Recipient, error) {
@@ -82,21 +58,12 @@ func encrypt(w io.Writer, recipients []age.Recipient) (plain io.Writer, flush fu
 	return encrypter, encrypter.Close, nil
 }
 
-// keyLabel identifies how a target encrypts the backup with the given ID. All passphrases have the
-// same label, because storing a fast hash of a passphrase would make it cheap to guess. To compare
-// passphrases, checkBase decrypts a header instead.
-func keyLabel(target *skeinv1.BackupTarget, id string) string {
-	if target.GetPassphrase() != "" {
-		return "passphrase"
-	}
-	if len(target.GetRecipients()) == 0 {
-		return ""
-	}
-
-	keys := slices.Sorted(slices.Values(target.GetRecipients()))
-	keys = slices.Compact(keys)
-	sum := sha256.Sum256([]byte(id + "\n" + strings.Join(keys, "\n")))
-	return fmt.Sprintf("recipients:%x", sum)
+// keyFingerprint identifies the keys for which a target encrypts. It must not be stored, because a
+// fast hash makes a passphrase cheap to guess.
+func keyFingerprint(target *skeinv1.BackupTarget) []byte {
+	recipients := slices.Compact(slices.Sorted(slices.Values(target.GetRecipients())))
+	sum := sha256.Sum256(fmt.Appendf(nil, "%q %q", target.GetPassphrase(), recipients))
+	return sum[:]
 }
 
 // ErrKey is returned if none of the available keys decrypts a backup.

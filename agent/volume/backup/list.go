@@ -3,12 +3,14 @@ package backup
 import (
 	"context"
 	"errors"
+	"fmt"
 	"io/fs"
 	"slices"
 	"time"
 
 	"golang.org/x/sync/errgroup"
 
+	"github.com/skein-dev/skein/internal/backup/clusterbackup"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
@@ -21,7 +23,7 @@ const (
 	listHashTimeout = 30 * time.Second
 )
 
-// A finding is the result of checking one archive during a listing.
+// A finding is the result of checking one backup during a listing.
 type finding struct {
 	damage    *damageError // nil if none was found
 	unchecked bool
@@ -31,9 +33,8 @@ type finding struct {
 type findings map[*storedBackup]*finding
 
 // List returns the backups of a claim, newest first, with the problems that would make a restore
-// fail. It compares the size of each archive with its record. Archives that have no record, or were
-// modified after their commit, are also hashed. Those that exceed the download budget are reported
-// as unchecked instead.
+// fail. It checks the size of each file and pack. Backups that have no record, or were modified after
+// their commit, are also hashed. Those that exceed the download budget are reported as unchecked instead.
 func (b *Backups) List(ctx context.Context, target *skeinv1.BackupTarget) ([]*skeinv1.StoredBackup, error) {
 	dir, err := b.open(target)
 	if err != nil {
@@ -82,8 +83,13 @@ func describe(backup *storedBackup, list []*storedBackup, found findings) *skein
 	return info
 }
 
-// checkRecords calls checkRecord for all backups concurrently.
+// checkRecords is like checkRecord for all backups.
 func (d *directory) checkRecords(ctx context.Context, list []*storedBackup) (findings, error) {
+	listings, err := d.listPacked(ctx, list)
+	if err != nil {
+		return nil, err
+	}
+
 	group, ctx := errgroup.WithContext(ctx)
 	group.SetLimit(listConcurrency)
 
@@ -93,7 +99,7 @@ func (d *directory) checkRecords(ctx context.Context, list []*storedBackup) (fin
 		found[backup] = result
 
 		group.Go(func() error {
-			err := d.checkRecord(ctx, backup)
+			err := d.checkListed(ctx, backup, listings[backup])
 			result.damage = asDamage(err)
 			result.unchecked = errors.Is(err, fs.ErrNotExist) // retention removed the backup after it was listed
 			if result.damage != nil || result.unchecked {
@@ -112,17 +118,42 @@ func (d *directory) checkRecords(ctx context.Context, list []*storedBackup) (fin
 // checkRecord loads the record of a backup, and compares it with the listing. It also returns the
 // damage that an earlier check has found.
 func (d *directory) checkRecord(ctx context.Context, backup *storedBackup) error {
-	if err := d.loadRecord(ctx, backup); err != nil {
+	if !backup.isPacked() {
+		return d.checkListed(ctx, backup, nil)
+	}
+
+	listed, err := d.findPacked(ctx, backup)
+	if err != nil {
 		return err
 	}
-	if err := checkSize(backup); err != nil {
-		return err
+	return d.checkListed(ctx, backup, listed)
+}
+
+// errRemoved reports a backup that was removed after the listing.
+var errRemoved = fmt.Errorf("the backup was removed: %w", fs.ErrNotExist)
+
+// checkListed is like checkRecord. listed describes a backup in packs, unless that was removed.
+func (d *directory) checkListed(ctx context.Context, backup *storedBackup, listed *clusterbackup.Listed) error {
+	switch {
+	case !backup.isPacked():
+		if err := d.loadRecord(ctx, backup); err != nil {
+			return err
+		}
+		if err := checkSize(backup); err != nil {
+			return err
+		}
+	case listed == nil:
+		return errRemoved
+	default:
+		if err := backup.setListed(listed); err != nil {
+			return err
+		}
 	}
 	return d.checkMark(ctx, backup)
 }
 
-// hashSuspects hashes the archives that have no record or were modified after their commit, newest
-// first and within listHashBudget. It adds the results to found.
+// hashSuspects hashes the backups that are suspect, newest first and within
+// listHashBudget. It adds the results to found.
 func (d *directory) hashSuspects(ctx context.Context, list []*storedBackup, found findings) {
 	ctx, cancel := context.WithTimeout(ctx, listHashTimeout)
 	defer cancel()
@@ -130,21 +161,19 @@ func (d *directory) hashSuspects(ctx context.Context, list []*storedBackup, foun
 	budget := int64(listHashBudget)
 	for _, backup := range slices.Backward(list) {
 		result := found[backup]
-		modifiedAfterCommit := backup.modified.After(backup.files[sumSuffix])
-		suspect := backup.record == nil || modifiedAfterCommit
-		if !suspect || result.damage != nil {
+		if result.damage != nil || !d.isSuspect(backup) {
 			continue
 		}
 
-		if backup.size > budget {
+		if backup.hashSize() > budget {
 			result.unchecked = true
 			continue
 		}
-		budget -= backup.size
+		budget -= backup.hashSize()
 
-		// An archive that cannot be read now, such as one in cold storage, must not make the whole
+		// A backup that cannot be read now, such as one in cold storage, must not make the whole
 		// listing fail.
-		err := d.checkSum(ctx, backup)
+		err := d.hash(ctx, backup)
 		result.damage = asDamage(err)
 		result.unchecked = err != nil && result.damage == nil
 	}

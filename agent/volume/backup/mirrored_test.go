@@ -36,6 +36,7 @@ type fakeMirrors struct {
 func (w *fixture) useMirrors() *fakeMirrors {
 	m := &fakeMirrors{volumes: w.fakeVolumes, log: changes.NewLog()}
 	w.backups.cfg.Mirrors = m
+	w.mirrors = m
 	return m
 }
 
@@ -98,7 +99,8 @@ func TestSnapshotReplacesFreezeWherePossible(t *testing.T) {
 	t.Parallel()
 	for _, unsupported := range []bool{false, true} {
 		w := newFixture(t)
-		w.useMirrors().unsupported = unsupported
+		w.mirrors.unsupported = unsupported
+		w.beforeUpgradeIsFinal()
 
 		var file bytes.Buffer
 		_, fileErr := w.backups.Archive(t.Context(), testSource, &file)
@@ -123,6 +125,7 @@ func TestUnexpectedFreezeIsReported(t *testing.T) {
 		w := newFixture(t)
 		mirrors := w.useMirrors()
 		mirrors.unsupported = isDirectory
+		w.beforeUpgradeIsFinal()
 		mirrors.holdErr = errors.New(cause)
 		check := func(format string, messages ...string) {
 			t.Helper()
@@ -235,6 +238,8 @@ func TestUnfrozenBackupIsMarked(t *testing.T) {
 		return filled.GetUnfrozen()
 	}
 
+	w.mirrors.unsupported = true
+	w.beforeUpgradeIsFinal()
 	w.backups.cfg.Volumes = unfrozenVolumes{w.fakeVolumes}
 	for _, tt := range []struct {
 		src  *skeinv1.BackupSource
@@ -251,7 +256,6 @@ func TestUnfrozenBackupIsMarked(t *testing.T) {
 		}
 	}
 
-	// An incremental backup has its own mark, whatever that of its base is.
 	for _, id := range []string{first, second} {
 		want := id == first
 		out, err := w.store(t.Context(), id, false)

@@ -5,25 +5,24 @@ import (
 	"encoding/json"
 	"errors"
 	"io/fs"
-	"path"
 	"time"
 )
 
-// A record describes an archive as it was stored. The record is kept next to the archive and is not
-// encrypted.
+// A record describes a backup as it was stored. It is not encrypted. An archive has it in a file, and a
+// backup in packs has it in the labels of its manifest.
 type record struct {
 	Moment    time.Time `json:"moment"`
-	Due       string    `json:"due,omitempty"` // the scheduled time, in the format of an ID
-	Size      int64     `json:"size"`
-	SHA256    string    `json:"sha256"`
-	ETag      string    `json:"etag,omitempty"`
+	Due       string    `json:"due,omitempty"`      // the scheduled time, in the format of an ID
+	Size      int64     `json:"size"`               // of an archive
+	SHA256    string    `json:"sha256"`             // of an archive
 	DataBytes int64     `json:"dataBytes"`          // total size of the volume's files
-	Key       string    `json:"key,omitempty"`      // see keyLabel
 	Group     []string  `json:"group,omitempty"`    // the other claims that have a backup with this ID
 	Unfrozen  bool      `json:"unfrozen,omitempty"` // as in Snapshot
+	// Previous is the ID of the backup whose packs this one continues, or "" if it stored all data.
+	Previous string `json:"-"`
 }
 
-// loadRecord sets backup.record. If the record is missing or invalid, backup.record stays nil. That
+// loadRecord sets the record of an archive. If the record is missing or invalid, backup.record stays nil. That
 // is not an error, because the archive can be restored without a record.
 func (d *directory) loadRecord(ctx context.Context, backup *storedBackup) error {
 	if backup.record != nil || !backup.has(recordSuffix) {
@@ -46,18 +45,4 @@ func parseRecord(data []byte) *record {
 		return nil
 	}
 	return &parsed
-}
-
-func (d *directory) writeRecord(ctx context.Context, backup *storedBackup) error {
-	data, err := json.MarshalIndent(backup.record, "", "  ")
-	if err != nil {
-		return err
-	}
-	return d.writeSmall(ctx, backup, recordSuffix, append(data, '\n'))
-}
-
-// commit makes a backup valid by writing its checksum, in the format of sha256sum.
-func (d *directory) commit(ctx context.Context, backup *storedBackup) error {
-	line := backup.record.SHA256 + "  " + path.Base(backup.key) + "\n"
-	return d.writeSmall(ctx, backup, sumSuffix, []byte(line))
 }

@@ -25,17 +25,17 @@ func (b *Backups) Fill(
 		if err != nil {
 			return nil, err
 		}
-		downloads, err := dir.read(ctx, start.GetFrom())
+		backup, download, err := dir.read(ctx, start.GetFrom())
 		if err != nil {
 			return nil, err
 		}
-		defer downloads.close()
+		defer download.close()
 
-		b.filling.Store(start.GetVolume(), downloads)
+		b.filling.Store(start.GetVolume(), download)
 		defer b.filling.Delete(start.GetVolume())
-		archives = downloads.readers()
+		archives = download.readers()
 
-		if backup := downloads[len(downloads)-1].backup; backup.has(damagedDataSuffix) {
+		if backup.hasDamagedData() {
 			notices = append(notices, "backup "+backup.id+" has data that was already damaged on the volume")
 		}
 	}
@@ -118,13 +118,11 @@ func (g gatedReader) Read(b []byte) (int, error) {
 	return g.r.Read(b)
 }
 
-// Downloaded returns the progress of a running Fill from a bucket, in stored bytes, or zeros.
+// Downloaded returns the progress of a running Fill from a bucket, in bytes, or zeros.
 func (b *Backups) Downloaded(id string) (done, total int64) {
 	value, _ := b.filling.Load(id)
-	chain, _ := value.(downloads)
-	for _, d := range chain {
-		done += d.done.Load()
-		total += d.backup.size
+	if download, running := value.(source); running {
+		return download.progress()
 	}
-	return done, total
+	return 0, 0
 }

@@ -55,7 +55,7 @@ func TestFillPrefersAnImage(t *testing.T) {
 			}
 
 			size := stored.GetBackup().GetSize()
-			complete := done == size && total == size
+			complete := done == total && total >= size // the progress counts uncompressed bytes
 			if complete != inImage {
 				t.Errorf("the progress was %d of %d bytes; the backup has %d", done, total, size)
 			}

@@ -47,8 +47,33 @@ func prune(ctx context.Context, members []*member, keep time.Duration) error {
 
 	for i, m := range members {
 		kept := slices.DeleteFunc(lists[i], func(backup *storedBackup) bool { return removed[backup] })
+		if err := m.dir.collect(ctx, kept); err != nil {
+			return err
+		}
+
 		cutoff := timeOf(m.backup.id).Add(-keep)
 		if err := m.dir.purge(ctx, kept, cutoff); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// collect deletes the packs that the kept backups do not need.
+func (d *directory) collect(ctx context.Context, kept []*storedBackup) error {
+	var now time.Time // by the S3 server's clock
+	for _, backup := range kept {
+		if backup.modified.After(now) {
+			now = backup.modified
+		}
+	}
+
+	for volume := range d.inventories {
+		inventory, err := d.inventory(ctx, volume)
+		if err != nil {
+			return err
+		}
+		if err := inventory.Collect(ctx, now); err != nil && !errors.Is(err, s3bucket.ErrLocked) {
 			return err
 		}
 	}
@@ -92,22 +117,40 @@ func newestFirst(a, b *storedBackup) int { return strings.Compare(b.id, a.id) }
 // time. A backup that was deleted although retention would have kept it stays recoverable.
 func (d *directory) purge(ctx context.Context, kept []*storedBackup, before time.Time) error {
 	neededIDs := map[string]bool{}
-	for _, backup := range kept {
-		if backup.committed() {
-			neededIDs[backup.id] = true
-			neededIDs[backup.base] = true
+	oldest := map[string]time.Time{} // the first kept backup in packs, by volume
+	for _, backup := range slices.Backward(kept) {
+		if !backup.committed() {
+			continue
+		}
+		neededIDs[backup.id] = true
+		neededIDs[backup.base] = true
+		if backup.isPacked() {
+			oldest[backup.volume] = timeOf(backup.id)
 		}
 	}
 
-	return d.client.Purge(ctx, d.target.GetPrefix(), func(key string) bool {
-		parsed, ok := d.parseKey(key)
-		if !ok {
-			return false
+	return d.client.PurgeWritten(ctx, d.target.GetPrefix(), func(key string, written time.Time) bool {
+		if backup, _ := d.parseKey(key); backup != nil {
+			return timeOf(backup.id).Before(before) && !neededIDs[backup.id]
 		}
 
-		id := parsed.name.id
-		return timeOf(id).Before(before) && !neededIDs[id]
+		volume, file, ok := d.splitKey(key)
+		if !ok || !isSharedFile(file) {
+			return false
+		}
+		lastUse := written.Add(maxPackUse)
+		first, hasBackups := oldest[volume]
+		return lastUse.Before(before) && (!hasBackups || lastUse.Before(first))
 	})
+}
+
+// maxPackUse is how long after a pack was written a backup may still start to use it: the week of its
+// set, and a margin for the difference between the clocks.
+const maxPackUse = 8 * 24 * time.Hour
+
+// isSharedFile reports whether a file in the store of a volume belongs to all of its backups.
+func isSharedFile(file string) bool {
+	return strings.HasPrefix(file, "packs/") || strings.HasPrefix(file, "schedule-state/")
 }
 
 // expiredInGroup returns the backups that can be removed from the directories of a group's claims.

@@ -72,15 +72,19 @@ func damageNotice(claim string, report damage.Report) string {
 		name, report.Summary(), name, namespace)
 }
 
-// markDamagedData stores the list of a new backup's damaged items, unless it is empty. The list is not
+// noteDamagedData reports the damage first, because the Events of a backup have only its first notices.
+func (m *member) noteDamagedData(report damage.Report) {
+	m.response.Notices = slices.Insert(m.response.Notices, 0, damageNotice(m.src.GetClaim(), report))
+}
+
+// markDamagedData stores the list of a new archive's damaged items, unless it is empty. The list is not
 // encrypted, so it has only their hashes.
 func (m *member) markDamagedData(ctx context.Context, report damage.Report) error {
 	if !report.AffectsData() {
 		return nil
 	}
 
-	// The Events of a backup have only its first notices.
-	m.response.Notices = slices.Insert(m.response.Notices, 0, damageNotice(m.src.GetClaim(), report))
+	m.noteDamagedData(report)
 
 	var list []byte
 	for _, item := range report.Items() {
@@ -93,6 +97,14 @@ func (m *member) markDamagedData(ctx context.Context, report damage.Report) erro
 // loadDamagedData sets the damagedItems of the backups in a listing.
 func (d *directory) loadDamagedData(ctx context.Context, list []*storedBackup) error {
 	for _, backup := range list {
+		if backup.isPacked() {
+			inventory, err := d.inventory(ctx, backup.volume)
+			if err != nil {
+				return err
+			}
+			backup.damagedItems = inventory.DamagedData(backup.packed)
+			continue
+		}
 		if !backup.has(damagedDataSuffix) {
 			continue
 		}

@@ -44,7 +44,9 @@ func TestEveryKindOfBackupReportsDamagedData(t *testing.T) {
 		}
 
 		checkSaved("file", must(w.backups.Archive(t.Context(), testSource, io.Discard)))
-		if !withoutSnapshot { // the fake's Capture fails
+		if withoutSnapshot { // the fake's Capture fails
+			w.beforeUpgradeIsFinal()
+		} else {
 			file := &blockFile{stored: map[blocks.ID][]byte{}}
 			checkSaved("blocks", must(w.backups.ArchiveBlocks(t.Context(), []*skeinv1.BackupSource{testSource}, blocks.NewWriter(&blocks.Key{}, file))))
 		}
@@ -94,7 +96,7 @@ func TestRetentionKeepsTheLastIntactCopyOfEachFile(t *testing.T) {
 			mirrors.damaged = damagedFiles(strings.Fields(files)...)
 			w.at = timeOf(first).AddDate(0, 0, day)
 			day++
-			must(w.backups.Store(t.Context(), &skeinv1.StoreVolumeRequest{Source: testSource, Target: w.target, Id: formatID(w.at), Full: true, KeepMs: 1}))
+			must(w.backups.Store(t.Context(), &skeinv1.StoreVolumeRequest{Source: testSource, Target: w.target, Id: formatID(w.at), KeepMs: 1}))
 		}
 		for _, id := range w.good(t, w.target) {
 			kept = append(kept, int(timeOf(id).Sub(timeOf(first))/(24*time.Hour)))

@@ -2,8 +2,9 @@ package backup
 
 import (
 	"context"
+	"errors"
 	"fmt"
-	"path/filepath"
+	"io/fs"
 	"slices"
 	"strings"
 	"time"
@@ -12,7 +13,6 @@ import (
 
 	"github.com/skein-dev/skein/internal/backup/backupsource"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
-	"github.com/skein-dev/skein/runtime/volume/archive"
 )
 
 const (
@@ -36,18 +36,15 @@ type member struct {
 	existing   []*storedBackup // the backups that existed before this one, sorted by ID
 	response   *skeinv1.StoreVolumeResponse
 
-	base   *archive.Index // nil for a full backup
-	backup *storedBackup  // set when the upload starts, or by resume
-	index  *archive.Index // index of the new backup
-	cache  *archive.Cache // nil unless the volume is read from a snapshot of its device
+	backup *storedBackup // the new backup, once it may have objects that a failure leaves behind
 }
 
 func (m *member) notice(text string) {
 	m.response.Notices = append(m.response.Notices, text)
 }
 
-// Store backs up a volume and the other volumes in its group from a single freeze, and reads the
-// archives back to check them. No backup is committed until all are stored. A repeated request
+// Store backs up a volume and the other volumes in its group from one point in time, and reads the
+// new data back to check it. No backup is committed until all are stored. A repeated request
 // returns the existing backup.
 func (b *Backups) Store(ctx context.Context, req *skeinv1.StoreVolumeRequest) (*skeinv1.StoreVolumeResponse, error) {
 	if !isID(req.GetId()) {
@@ -59,7 +56,7 @@ func (b *Backups) Store(ctx context.Context, req *skeinv1.StoreVolumeRequest) (*
 	var members []*member
 	for _, memberReq := range requests {
 		volume := memberReq.GetSource().GetVolume()
-		if !filepath.IsLocal(volume) || filepath.Base(volume) != volume {
+		if !isVolumeID(volume) {
 			return nil, fmt.Errorf("invalid volume ID %q", volume)
 		}
 
@@ -144,11 +141,13 @@ func (b *Backups) prepare(ctx context.Context, req *skeinv1.StoreVolumeRequest) 
 	}
 
 	abandoned := func(key string, started time.Time) bool {
-		parsed, ok := dir.parseKey(key)
-		if !ok {
+		volume, file, ok := dir.splitKey(key)
+		backup, _ := dir.parseKey(key)
+		isOurs := backup != nil || ok && isSharedFile(file)
+		if !isOurs {
 			return false
 		}
-		return parsed.volume == m.src.GetVolume() || b.cfg.Now().Sub(started) > staleUpload
+		return volume == m.src.GetVolume() || b.cfg.Now().Sub(started) > staleUpload
 	}
 	if err := dir.client.AbortUploads(ctx, target.GetPrefix(), abandoned); err != nil {
 		m.notice("unfinished uploads were not aborted: " + err.Error())
@@ -156,124 +155,83 @@ func (b *Backups) prepare(ctx context.Context, req *skeinv1.StoreVolumeRequest) 
 	return m, nil
 }
 
-// resume looks for a backup that an earlier attempt at req has stored for all members. If there is
-// one, resume commits it for the members that the earlier attempt did not commit.
+// resume looks for a backup that an earlier attempt at req has committed for all members.
 func resume(ctx context.Context, members []*member, req *skeinv1.StoreVolumeRequest) (resumed bool, err error) {
 	if req.GetOnDemand() {
 		return false, nil
 	}
 
-	// Members are committed in order, so an attempt that committed any has committed the first.
-	id, err := members[0].findScheduled(ctx, req.GetId())
-	if err != nil || id == "" {
-		return false, err
-	}
-
 	var backups []*storedBackup
 	for _, m := range members {
-		backup := m.existingBackup(id)
-		if backup == nil {
-			return false, nil
-		}
-		if err := m.dir.loadRecord(ctx, backup); err != nil {
+		backup, err := m.findScheduled(ctx, req.GetId())
+		if err != nil || backup == nil {
 			return false, err
 		}
-		if !reusable(backup, req) {
+		backups = append(backups, backup)
+
+		isIncremental := backup.proto().GetBase() != ""
+		if backup.id != backups[0].id || isIncremental && req.GetFull() {
 			return false, nil
 		}
-		backups = append(backups, backup)
 	}
 
 	for i, m := range members {
 		m.backup = backups[i]
-		if m.backup.committed() {
-			continue
-		}
-		if err := m.dir.commit(ctx, m.backup); err != nil {
-			return false, err
-		}
 	}
 	return true, nil
 }
 
-// findScheduled returns the ID of the newest committed backup for a due time, or "" if there is none
-// among the recent backups.
-func (m *member) findScheduled(ctx context.Context, due string) (string, error) {
+// findScheduled returns the newest intact backup of the member's volume for a due time, or nil if there
+// is none among the recent backups.
+func (m *member) findScheduled(ctx context.Context, due string) (*storedBackup, error) {
 	recent := m.existing[max(0, len(m.existing)-recentBackups):]
+	for _, backup := range slices.Backward(recent) {
+		if backup.volume != m.src.GetVolume() || !backup.committed() {
+			continue
+		}
 
-	id := ""
-	for _, backup := range recent {
-		if err := m.dir.loadRecord(ctx, backup); err != nil {
-			return "", err
+		err := m.dir.checkRecord(ctx, backup)
+		if asDamage(err) != nil || errors.Is(err, fs.ErrNotExist) {
+			continue
+		}
+		if err != nil {
+			return nil, err
 		}
 
 		backupDue := backup.id // older builds write no record, and use the due time as the ID
 		if backup.record != nil {
 			backupDue = backup.record.Due
 		}
-		if backupDue == due && backup.committed() {
-			id = backup.id
+		if backupDue == due {
+			return backup, nil
+		}
+		if backupDue != "" && backupDue < due {
+			break // the schedule had not reached due
 		}
 	}
-	return id, nil
+	return nil, nil
 }
 
-// existingBackup returns the backup of the member's volume with the given ID, committed or not, or
-// nil.
-func (m *member) existingBackup(id string) *storedBackup {
-	for _, backup := range m.existing {
-		if backup.id == id && backup.volume == m.src.GetVolume() {
-			return backup
-		}
-	}
-	return nil
-}
-
-// reusable reports whether a backup from an earlier attempt satisfies req. Its record must be loaded.
-func reusable(backup *storedBackup, req *skeinv1.StoreVolumeRequest) bool {
-	complete := backup.committed() || backup.record != nil // the record has the checksum to commit
-	damaged := backup.has(damageSuffix) || checkSize(backup) != nil
-	rightKind := backup.isFull() || !req.GetFull()
-	return complete && !damaged && rightKind
-}
-
-// create stores a new backup of all members.
+// create stores a new backup of all members. If it fails, it tries to leave none of them.
 func (b *Backups) create(ctx context.Context, members []*member, req *skeinv1.StoreVolumeRequest) error {
-	full := req.GetFull() || needsCommonFull(members, b.cfg.Now())
-	if !full {
-		for _, m := range members {
-			m.base = b.chooseBase(ctx, m)
-		}
-	}
-
 	if err := b.awaitFreeID(ctx, members); err != nil {
 		return err
 	}
-	if err := b.uploadAll(ctx, members, req); err != nil {
+
+	// The leader selects a replica only before the upgrade is final.
+	mayRollBack := b.cfg.Format != nil && b.cfg.Format() < backupsource.PacksFormat
+	store := b.storePacked
+	if mayRollBack || req.GetSource().GetAside() == backupsource.Replica {
+		store = b.storeArchives
+	}
+	if err := store(ctx, members, req); err != nil {
 		discard(ctx, members)
 		return err
 	}
 
-	// All data is stored at this point. If a commit fails, the next attempt completes the remaining
-	// commits.
 	for _, m := range members {
-		if err := m.dir.commit(ctx, m.backup); err != nil {
-			return err
-		}
-	}
-
-	for _, m := range members {
-		backup := m.backup
-		b.log.Info("volume backed up", "volume", backup.volume, "claim", m.src.GetClaim(), "to", m.dir.String(),
-			"id", backup.id, "base", backup.base, "bytes", backup.size)
-
-		b.saveCache(backup.volume, chainCache, m.cache)
-		if !backup.isFull() {
-			continue
-		}
-		if err := b.writeIndex(backup.volume, m.index); err != nil {
-			m.notice("the next backup may be a full one too: " + err.Error())
-		}
+		b.log.Info("volume backed up", "volume", m.backup.volume, "claim", m.src.GetClaim(), "to", m.dir.String(),
+			"id", m.backup.id, "bytes", m.backup.size)
 	}
 	return nil
 }
@@ -314,30 +272,20 @@ func idTaken(members []*member, id string) bool {
 	return false
 }
 
-// uploadAll takes one snapshot of all members, and stores everything but the checksums.
-func (b *Backups) uploadAll(ctx context.Context, members []*member, req *skeinv1.StoreVolumeRequest) error {
+func sourcesOf(members []*member) []*skeinv1.BackupSource {
 	var sources []*skeinv1.BackupSource
 	for _, m := range members {
 		sources = append(sources, m.src)
 	}
+	return sources
+}
 
-	return b.snapshot(ctx, sources, func(ctx context.Context, snapshots []Snapshot) error {
-		id := freeID(members, snapshots[0].At)
-		for i, m := range members {
-			if err := b.upload(ctx, m, id, snapshots[i]); err != nil {
-				return err
-			}
-
-			if !req.GetOnDemand() {
-				m.backup.record.Due = req.GetId()
-			}
-			m.backup.record.Group = otherClaims(members, m)
-			if err := m.dir.writeRecord(ctx, m.backup); err != nil {
-				return err
-			}
-		}
-		return nil
-	})
+// dueOf returns the scheduled time of a backup, or "" for one on demand.
+func dueOf(req *skeinv1.StoreVolumeRequest) string {
+	if req.GetOnDemand() {
+		return ""
+	}
+	return req.GetId()
 }
 
 // otherClaims returns the claim names of all members except self, without their namespace.
@@ -359,8 +307,7 @@ func discard(ctx context.Context, members []*member) {
 
 	for _, m := range members {
 		if m.backup != nil {
-			// The backup is uncommitted, so retention removes it if this fails.
-			_ = m.dir.remove(ctx, m.backup)
+			_ = m.dir.remove(ctx, m.backup) // otherwise retention removes it
 		}
 	}
 }

@@ -1,39 +1,41 @@
 package backup
 
 import (
+	"cmp"
 	"slices"
 	"strings"
 	"time"
 
+	"github.com/skein-dev/skein/internal/backup/clusterbackup"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
-// A storedBackup is a backup in a bucket: an archive and the small files next to it.
+// A storedBackup is a backup in a bucket: an archive or a manifest, and the small files next to it.
 type storedBackup struct {
-	// These fields are encoded in the key; see fileName.
-	key       string // object key of the archive
+	// These fields are encoded in the key.
+	key       string // object key of the archive or the manifest
 	volume    string
 	id        string
-	base      string // the ID of the full backup that this one is based on; "" for a full backup
-	encrypted bool
+	packed    string // the ID in package clusterbackup; "" for an archive
+	base      string // the ID of the full archive that this one is based on, or ""
+	encrypted bool   // set only for an archive
 
-	size int64 // archive size in bytes
-	// modified is when the archive was written, by the S3 server's clock. If the archive is missing,
+	size int64 // of the archive, or of the data that the backup added to its store, in bytes
+	// modified is when the object at key was written, by the S3 server's clock. If that is missing,
 	// it is the time of one of the other objects.
 	modified time.Time
 	// files has the modification times of the backup's objects, by suffix. The time is zero for an
 	// object that was written after the listing.
-	files  map[string]time.Time
-	record *record // nil if the record is not loaded, or if an older build wrote the backup
+	files    map[string]time.Time
+	record   *record               // nil if the record is not loaded, or if an older build wrote the backup
+	manifest *clusterbackup.Record // set together with record for a backup in packs
 
 	damagedItems []string // hashes; set only by loadDamagedData
 }
 
-// String returns the file name of the archive.
-func (s *storedBackup) String() string {
-	return fileName{id: s.id, base: s.base, encrypted: s.encrypted}.String()
-}
+func (s *storedBackup) isPacked() bool { return s.packed != "" }
 
+// isFull reports whether the backup can be restored after all other backups have expired.
 func (s *storedBackup) isFull() bool { return s.base == "" }
 
 // has reports whether the backup has the object with the given suffix.
@@ -42,9 +44,22 @@ func (s *storedBackup) has(suffix string) bool {
 	return ok
 }
 
-// committed reports whether the backup is valid for use. The checksum is written last and removed
-// first.
-func (s *storedBackup) committed() bool { return s.has(sumSuffix) }
+// committed reports whether the backup is valid for use. The manifest, or the checksum of an archive,
+// is written last and removed first.
+func (s *storedBackup) committed() bool {
+	if s.isPacked() {
+		return s.has(archiveSuffix)
+	}
+	return s.has(sumSuffix)
+}
+
+// hasDamagedData reports whether some data was already damaged on the volume.
+func (s *storedBackup) hasDamagedData() bool {
+	if s.manifest != nil {
+		return len(s.manifest.DamagedData) > 0
+	}
+	return s.has(damagedDataSuffix)
+}
 
 func (s *storedBackup) proto() *skeinv1.StoredBackup {
 	info := &skeinv1.StoredBackup{
@@ -53,10 +68,11 @@ func (s *storedBackup) proto() *skeinv1.StoredBackup {
 		MomentUnixMs: timeOf(s.id).UnixMilli(),
 		Size:         s.size,
 		Volume:       s.volume,
-		DamagedData:  s.has(damagedDataSuffix),
+		DamagedData:  s.hasDamagedData(),
 	}
 	if s.record != nil {
 		info.MomentUnixMs = s.record.Moment.UnixMilli()
+		info.Base = cmp.Or(s.base, s.record.Previous)
 		info.Group = s.record.Group
 		info.Unfrozen = s.record.Unfrozen
 	}
@@ -84,7 +100,7 @@ func findFull(list []*storedBackup, volume, id string) *storedBackup {
 		if backup.id != id {
 			break
 		}
-		if backup.volume == volume && backup.isFull() && backup.committed() {
+		if backup.volume == volume && backup.isFull() && !backup.isPacked() && backup.committed() {
 			return backup
 		}
 	}

@@ -5,41 +5,72 @@ import (
 	"context"
 	"crypto/sha256"
 	"encoding/hex"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
+	"path"
 	"slices"
 	"time"
 
-	"filippo.io/age"
-
-	"github.com/skein-dev/skein/internal/storage/damage"
+	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 	"github.com/skein-dev/skein/runtime/volume/archive"
 )
 
-// upload writes the archive of a member's snapshot to the bucket and reads it back. It sets m.backup
-// and m.index. It prepares the backup's record, but does not store it.
-func (b *Backups) upload(ctx context.Context, m *member, id string, snapshot Snapshot) error {
-	backup := m.newBackup(id)
-	m.backup = backup // before the first request, so that discard finds it
+// This file is the gate for backupsource.PacksFormat. While an upgrade can be rolled back, each backup
+// is the plain archive that a file would get, under the name of a full backup of release 0.7.0.
 
-	recipients := slices.Clone(m.recipients)
-	var recorder *keyRecorder
-	if backup.encrypted {
-		recorder = &keyRecorder{recipient: recipients[0]}
-		recipients[0] = recorder
-	}
-
-	write := func(w io.Writer) error { return b.writeArchive(ctx, m, w, recipients, snapshot) }
-	size, sum, err := m.dir.putStream(ctx, backup.key, snapshot.Bytes, write)
+// storeArchives uploads the archives of all members from one point in time, and then commits them.
+func (b *Backups) storeArchives(ctx context.Context, members []*member, req *skeinv1.StoreVolumeRequest) error {
+	err := b.snapshot(ctx, sourcesOf(members), func(ctx context.Context, snapshots []Snapshot) error {
+		id := freeID(members, snapshots[0].At)
+		for i, m := range members {
+			if err := b.upload(ctx, m, id, snapshots[i]); err != nil {
+				return err
+			}
+		}
+		return nil
+	})
 	if err != nil {
 		return err
 	}
 
-	backup.files[archiveSuffix] = time.Time{}
+	for _, m := range members {
+		m.backup.record.Due = dueOf(req)
+		m.backup.record.Group = otherClaims(members, m)
+		if err := m.dir.commit(ctx, m.backup); err != nil {
+			return err
+		}
+	}
+	return nil
+}
 
-	var report damage.Report
-	report, m.cache, err = snapshot.savedDamage(ctx, m.cache)
+// upload writes the archive of a member's snapshot to the bucket and reads it back. It sets m.backup.
+func (b *Backups) upload(ctx context.Context, m *member, id string, snapshot Snapshot) error {
+	name := fileName{id: id, encrypted: len(m.recipients) > 0}
+	backup := m.dir.newArchive(m.src.GetVolume(), name)
+	backup.files[archiveSuffix] = time.Time{}
+	m.backup = backup // before the first request, so that discard finds it
+
+	size, sum, err := m.dir.putStream(ctx, backup.key, snapshot.Bytes, func(w io.Writer) error {
+		plain, flush, err := encrypt(w, m.recipients)
+		if err != nil {
+			return err
+		}
+		result, _, err := archive.Write(ctx, plain, snapshot.Dir, b.metadata(m.src, id, snapshot), nil)
+		if err != nil {
+			return err
+		}
+		m.response.Notices = slices.Concat(m.response.Notices, snapshot.notices, result.Notices)
+		return flush()
+	})
+	if err != nil {
+		return err
+	}
+	backup.size = size
+	backup.record = &record{Moment: snapshot.At.UTC(), Unfrozen: snapshot.Unfrozen, Size: size, SHA256: sum, DataBytes: snapshot.Bytes}
+
+	report, _, err := snapshot.savedDamage(ctx, nil)
 	if err != nil {
 		return err
 	}
@@ -47,66 +78,10 @@ func (b *Backups) upload(ctx context.Context, m *member, id string, snapshot Sna
 		return err
 	}
 
-	backup.size = size
-	backup.record = &record{
-		Moment:    snapshot.At.UTC(),
-		Unfrozen:  snapshot.Unfrozen,
-		Size:      size,
-		SHA256:    sum,
-		DataBytes: snapshot.Bytes,
-		Key:       keyLabel(m.dir.target, id),
-	}
-
-	if backup.isFull() && size > rehashLimit { // see checkUnchanged
-		object, err := m.dir.client.Stat(ctx, backup.key)
-		if err != nil {
-			return err
-		}
-		backup.record.ETag = object.ETag
-	}
-
-	if err := m.dir.readBack(ctx, backup, recorder); err != nil {
+	if err := m.dir.readBack(ctx, backup); err != nil {
 		return fmt.Errorf("read the backup back from %s: %w", m.dir, err)
 	}
 	return nil
-}
-
-// newBackup returns a backup of the member that has no objects yet.
-func (m *member) newBackup(id string) *storedBackup {
-	backup := &storedBackup{
-		volume:    m.src.GetVolume(),
-		id:        id,
-		encrypted: len(m.recipients) > 0,
-		files:     map[string]time.Time{},
-	}
-	if m.base != nil {
-		backup.base = m.base.ID
-	}
-
-	backup.key = m.dir.target.GetPrefix() + backup.volume + "/" + backup.String()
-	return backup
-}
-
-// writeArchive writes the archive of m.backup to w, encrypted if there are recipients. It sets
-// m.index and m.cache.
-func (b *Backups) writeArchive(
-	ctx context.Context, m *member, w io.Writer, recipients []age.Recipient, snapshot Snapshot,
-) error {
-	plain, flush, err := encrypt(w, recipients)
-	if err != nil {
-		return err
-	}
-
-	about := b.metadata(m.src, m.backup.id, snapshot)
-	m.cache = b.openCache(ctx, m.backup.volume, chainCache, snapshot)
-	result, index, err := archive.WriteCached(ctx, plain, snapshot.Dir, about, m.base, m.cache)
-	if err != nil {
-		return err
-	}
-	m.index = index
-	m.response.Notices = slices.Concat(m.response.Notices, snapshot.notices, result.Notices)
-
-	return flush()
 }
 
 // putStream stores the output of write as an object, and returns its size and its SHA-256 in hex.
@@ -147,26 +122,10 @@ func (c *byteCounter) Write(p []byte) (int, error) {
 	return len(p), nil
 }
 
-// readBack downloads a new archive and checks all its files. If the archive is encrypted, recorder
-// has the file key.
-func (d *directory) readBack(ctx context.Context, backup *storedBackup, recorder *keyRecorder) error {
+// readBack downloads a new archive and compares it with its record.
+func (d *directory) readBack(ctx context.Context, backup *storedBackup) error {
 	download := d.download(ctx, backup)
 	defer download.close()
-
-	reader, err := download.raw()
-	if err != nil {
-		return err
-	}
-	if recorder != nil {
-		reader, err = age.Decrypt(reader, age.NewInjectedFileKeyIdentity(recorder.fileKey))
-		if err != nil {
-			return err
-		}
-	}
-
-	if _, err := archive.Check(ctx, reader); err != nil {
-		return err
-	}
 
 	sum, err := download.sum()
 	if err != nil {
@@ -176,4 +135,18 @@ func (d *directory) readBack(ctx context.Context, backup *storedBackup, recorder
 		return errors.New("the stored data differs from what was written")
 	}
 	return nil
+}
+
+// commit writes the record of an archive, and then its checksum in the format of sha256sum.
+func (d *directory) commit(ctx context.Context, backup *storedBackup) error {
+	data, err := json.MarshalIndent(backup.record, "", "  ")
+	if err != nil {
+		return err
+	}
+	if err := d.writeSmall(ctx, backup, recordSuffix, append(data, '\n')); err != nil {
+		return err
+	}
+
+	line := backup.record.SHA256 + "  " + path.Base(backup.key) + "\n"
+	return d.writeSmall(ctx, backup, sumSuffix, []byte(line))
 }

@@ -24,6 +24,22 @@ func (b *Backups) Verify(ctx context.Context, req *skeinv1.VerifyStoredRequest) 
 		return nil, err
 	}
 
+	var response *skeinv1.VerifyBackupResponse
+	if backup.isPacked() {
+		response, err = b.verifyPacked(ctx, dir, backup)
+	} else {
+		response, err = b.verifyArchive(ctx, dir, list, backup)
+	}
+	if err != nil {
+		return nil, fmt.Errorf("verify backup %s: %w", backup.id, err)
+	}
+	return response, nil
+}
+
+// verifyArchive is Verify for a backup of a chain.
+func (b *Backups) verifyArchive(
+	ctx context.Context, dir *directory, list []*storedBackup, backup *storedBackup,
+) (*skeinv1.VerifyBackupResponse, error) {
 	chain, err := dir.loadChain(ctx, list, backup)
 	response := &skeinv1.VerifyBackupResponse{Backup: backup.proto()}
 	if damage := asDamage(err); damage != nil {
@@ -32,23 +48,30 @@ func (b *Backups) Verify(ctx context.Context, req *skeinv1.VerifyStoredRequest) 
 		return response, nil
 	}
 	if err != nil {
-		return nil, fmt.Errorf("verify backup %s: %w", backup.id, err)
+		return nil, err
 	}
 
 	err = b.verifyChain(ctx, dir, chain, response)
-	if damage := asDamage(err); damage != nil {
+	return dir.recordResult(ctx, chain, response, err)
+}
+
+// recordResult records the result of verifying backups in the bucket, and completes the response.
+func (d *directory) recordResult(
+	ctx context.Context, verified []*storedBackup, response *skeinv1.VerifyBackupResponse, result error,
+) (*skeinv1.VerifyBackupResponse, error) {
+	if damage := asDamage(result); damage != nil {
 		response.Problem = damage.Error()
-		if err := dir.mark(ctx, damage); err != nil {
+		if err := d.mark(ctx, damage); err != nil {
 			response.Notices = append(response.Notices, "the backup was not marked as damaged: "+err.Error())
 		}
 		return response, nil
 	}
-	if err != nil {
-		return nil, fmt.Errorf("verify backup %s: %w", backup.id, err)
+	if result != nil {
+		return nil, result
 	}
 
-	for _, part := range chain {
-		if err := dir.unmark(ctx, part); err != nil {
+	for _, backup := range verified {
+		if err := d.unmark(ctx, backup); err != nil {
 			response.Notices = append(response.Notices, "the backup is still marked as damaged: "+err.Error())
 		}
 	}
@@ -98,16 +121,21 @@ func (b *Backups) verifyChain(
 		return &damageError{backup: last, reason: reason}
 	}
 
-	// This check cannot rule out what a verification with the key has found.
-	for _, part := range chain {
-		if err := dir.checkKeyedMark(ctx, part); err != nil {
+	return dir.reportNoKey(ctx, chain, response)
+}
+
+// reportNoKey completes the response for backups that match their checksums, but cannot be decrypted.
+func (d *directory) reportNoKey(ctx context.Context, verified []*storedBackup, response *skeinv1.VerifyBackupResponse) error {
+	// The checksums cannot rule out what a verification with the key has found.
+	for _, backup := range verified {
+		if err := d.checkKeyedMark(ctx, backup); err != nil {
 			return err
 		}
 	}
 
 	response.NoKey = true
 	response.NotRestored = "it is encrypted, and there is no decryption key"
-	if dir.target.GetPassphrase() != "" || dir.target.GetIdentity() != "" {
+	if d.target.GetPassphrase() != "" || d.target.GetIdentity() != "" {
 		response.NotRestored = "it is encrypted with a different key"
 	}
 	return nil
@@ -139,27 +167,38 @@ func (d *directory) countDecryptable(
 func (b *Backups) verifyFiles(
 	ctx context.Context, dir *directory, chain []*storedBackup, response *skeinv1.VerifyBackupResponse,
 ) error {
-	last := chain[len(chain)-1]
+	err := b.testRestore(ctx, chain[len(chain)-1], response, func(use func([]io.Reader) (*archive.Result, error)) (*archive.Result, error) {
+		return dir.readChain(ctx, chain, use)
+	})
+	if err != nil {
+		return dir.diagnose(ctx, chain, err)
+	}
+	return nil
+}
+
+// A readFunc downloads the archives of a backup, and passes them to use.
+type readFunc func(use func([]io.Reader) (*archive.Result, error)) (*archive.Result, error)
+
+// testRestore restores a backup into scratch space if there is room, or else only compares its files
+// with their checksums. It fills in response.
+func (b *Backups) testRestore(ctx context.Context, backup *storedBackup, response *skeinv1.VerifyBackupResponse, read readFunc) error {
 	var need int64
-	if last.record != nil {
-		need = last.record.DataBytes
+	if backup.record != nil {
+		need = backup.record.DataBytes
 	}
 
-	restore := func(archives []io.Reader) (*archive.Result, error) {
+	result, err := read(func(archives []io.Reader) (*archive.Result, error) {
 		return b.restoreToScratch(ctx, need, archives)
-	}
-	result, err := dir.readChain(ctx, chain, restore)
-
+	})
 	if errors.Is(err, archive.ErrNoRoom) {
 		response.NotRestored = "the node has too little free disk space, " +
 			"so the files were compared without writing them"
-		check := func(archives []io.Reader) (*archive.Result, error) {
+		result, err = read(func(archives []io.Reader) (*archive.Result, error) {
 			return archive.Check(ctx, archives...)
-		}
-		result, err = dir.readChain(ctx, chain, check)
+		})
 	}
 	if err != nil {
-		return dir.diagnose(ctx, chain, err)
+		return err
 	}
 
 	response.Files = result.Files

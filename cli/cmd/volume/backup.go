@@ -41,7 +41,7 @@ skein volume backup data backups/
 # Encrypt and write to standard output
 skein volume backup data - --recipient age1… | ssh …
 
-# Back up to the claim's own bucket (see docs/reference/backups.md)
+# Back up to the claim's own bucket (see docs/reference/volume-backups.md)
 skein volume backup data`,
 			Description: "For regular backups, use \"skein backup create --incremental\", which also saves objects " +
 				"and Secrets, and always encrypts. This command saves only the data of volumes.\n\n" +

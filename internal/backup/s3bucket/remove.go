@@ -7,6 +7,7 @@ import (
 	"maps"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/minio/minio-go/v7"
 )
@@ -35,6 +36,11 @@ const maxRefusals = 16
 // Purge frees the versions of deleted objects under prefix for which expired returns true. It skips
 // versions that are still locked, and does nothing in a bucket without versioning.
 func (b *Bucket) Purge(ctx context.Context, prefix string, expired func(key string) bool) error {
+	return b.PurgeWritten(ctx, prefix, func(key string, _ time.Time) bool { return expired(key) })
+}
+
+// PurgeWritten is like Purge, but also passes the time at which an object was last written.
+func (b *Bucket) PurgeWritten(ctx context.Context, prefix string, expired func(key string, written time.Time) bool) error {
 	all, err := b.versions(ctx, prefix)
 	if err != nil {
 		return err
@@ -46,7 +52,7 @@ func (b *Bucket) Purge(ctx context.Context, prefix string, expired func(key stri
 	refusals := 0
 	for _, key := range keys {
 		deleted := slices.ContainsFunc(all[key], func(v minio.ObjectInfo) bool { return v.IsLatest && v.IsDeleteMarker })
-		if !deleted || !expired(key) {
+		if !deleted || !expired(key, lastWritten(all[key])) {
 			continue
 		}
 		removed, err := b.removeVersions(ctx, all[key])
@@ -61,6 +67,16 @@ func (b *Bucket) Purge(ctx context.Context, prefix string, expired func(key stri
 		}
 	}
 	return nil
+}
+
+// lastWritten returns the time of the newest version with data, or zero if there are only delete markers.
+func lastWritten(versions []minio.ObjectInfo) (last time.Time) {
+	for _, v := range versions {
+		if !v.IsDeleteMarker && v.LastModified.After(last) {
+			last = v.LastModified
+		}
+	}
+	return last
 }
 
 // versions returns the versions under prefix by key, newest first. It returns none if the store

@@ -11,7 +11,7 @@ import (
 )
 
 // replaceAfter is the delay between a failed verification and the full backup that replaces the
-// damaged chain. The delay lets Prometheus scrape the failure, and limits the rate of full backups
+// damaged one. The delay lets Prometheus scrape the failure, and limits the rate of full backups
 // to a target that keeps damaging them.
 const replaceAfter = time.Minute
 

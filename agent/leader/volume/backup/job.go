@@ -16,7 +16,7 @@ type job struct {
 	node   string
 	verify bool
 
-	due    time.Time // zero for a backup that only replaces a damaged chain
+	due    time.Time // zero for a backup that only replaces a damaged one
 	missed int       // number of scheduled times before due that had no backup
 
 	started time.Time

@@ -174,7 +174,7 @@ func (s *Status) Stored(out *skeinv1.StoreVolumeResponse) (events []Event) {
 		s.clearDamage()
 	}
 	if out.GetDamage() != "" {
-		events = append(events, Warning("BackupDamaged", out.GetDamage()+"; started a new backup chain"))
+		events = append(events, Warning("BackupDamaged", out.GetDamage()+"; all data was stored again"))
 	}
 	for _, notice := range out.GetNotices()[:min(len(out.GetNotices()), maxWarnings)] {
 		events = append(events, Warning("BackupWarning", notice))
