@@ -58,7 +58,7 @@ func copyFiles(ctx context.Context, id, from, to string, room int64) error {
 	written := make(chan struct{})
 	go func() {
 		defer close(written)
-		_, _, err := archive.Write(ctx, writer, from, archive.About{ID: id, Volume: id}, nil)
+		_, err := archive.Pack(ctx, writer, from, archive.About{ID: id, Volume: id})
 		_ = writer.CloseWithError(err) // passes the error to the reader
 	}()
 	_, err := archive.Unpack(ctx, to, room, reader)

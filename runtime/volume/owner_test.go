@@ -58,7 +58,7 @@ func TestRestoreAppliesFSGroupOnlyIfItIsNew(t *testing.T) {
 			at := must(s.Persistent(t.Context(), "p1", "c", 0, Persistent{ID: "v1", New: true, Owner: Owner{Group: tt.before}}, ""))(t)
 			check(t, os.Mkdir(at+"/pg", 0o700), os.Chown(at+"/pg", 999, 999), unix.Chmod(at+"/pg", 0o700), os.Chown(at, 999, 999), unix.Chmod(at, tt.root))
 			var backup bytes.Buffer
-			_, _, err := archive.Write(t.Context(), &backup, s.persistent("v1", dataDir), archive.About{ID: "b"}, nil)
+			_, err := archive.Pack(t.Context(), &backup, s.persistent("v1", dataDir), archive.About{ID: "b"})
 			check(t, err)
 			restore(t, s, "v2", backup.Bytes())
 			at = must(s.Persistent(t.Context(), "p2", "c", 0, Persistent{ID: "v2", Owner: Owner{Group: tt.after}}, ""))(t)

@@ -331,7 +331,7 @@ func (d *disk) FillClaim(ctx context.Context, f volumes.Filling) ([]string, erro
 }
 
 func (d *disk) WriteArchive(ctx context.Context, req *skeinv1.SaveVolumeRequest, w io.Writer) (*skeinv1.SavedVolume, error) {
-	_, _, err := archive.Write(ctx, w, d.dir(req.GetClaim()), archive.About{}, nil)
+	_, err := archive.Pack(ctx, w, d.dir(req.GetClaim()), archive.About{})
 	saved := &skeinv1.SavedVolume{}
 	if d.rotten.Load() {
 		saved.Damaged = []*skeinv1.DamagedClaim{{Report: &skeinv1.DamageReport{Files: []*skeinv1.DamagedFile{{Path: "order"}}}}}

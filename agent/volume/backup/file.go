@@ -94,7 +94,7 @@ func (b *Backups) writeFile(
 		isMain := i == 0
 		about := b.metadata(sources[i], formatID(member.Moment), snapshots[i])
 
-		result, _, err := archive.Write(ctx, w, snapshots[i].Dir, about, nil)
+		result, err := archive.Pack(ctx, w, snapshots[i].Dir, about)
 		if err != nil {
 			if isMain {
 				return err

@@ -57,7 +57,7 @@ func (b *Backups) upload(ctx context.Context, m *member, id string, snapshot Sna
 		if err != nil {
 			return err
 		}
-		result, _, err := archive.Write(ctx, plain, snapshot.Dir, b.metadata(m.src, id, snapshot), nil)
+		result, err := archive.Pack(ctx, plain, snapshot.Dir, b.metadata(m.src, id, snapshot))
 		if err != nil {
 			return err
 		}

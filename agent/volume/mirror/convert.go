@@ -199,7 +199,7 @@ func (c *conversion) verify(ctx context.Context) error {
 
 	var found damage.Report
 	err := c.supervisor.ReadGroup(ctx, []string{c.id}, func(views []View) error {
-		_, _, err := archive.Write(ctx, io.Discard, views[0].Dir, archive.About{Moment: views[0].At}, nil)
+		_, err := archive.Pack(ctx, io.Discard, views[0].Dir, archive.About{Moment: views[0].At})
 		if err != nil {
 			return err
 		}

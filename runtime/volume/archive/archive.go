@@ -8,23 +8,28 @@
 //	BLOCKSUMS     in an archive of blocks: checksums of files that are large or were changing
 //	SHA256SUMS    checksums of all other files of the volume, for "sha256sum -c"
 //
-// An incremental archive is based on one full archive. To restore both by hand:
+// Releases up to 0.7.0 also wrote incremental archives, each based on one full archive. To
+// restore both by hand:
 //
 //	tar --xattrs --xattrs-include='*' -xpf full.tar.zst
 //	tar -xf changes.tar.zst deleted && xargs -rd '\n' rm -rf -- <deleted
 //	tar --xattrs --xattrs-include='*' -xpf changes.tar.zst
 //
 // In all lists, a line that starts with a backslash has its backslashes and newlines escaped, as in
-// sha256sum. The deleted list avoids such lines; see plan.findDeleted.
+// sha256sum.
 //
 // Storage, encryption and scheduling of archives are the caller's concern.
 package archive
 
 import (
+	"crypto/sha256"
 	"encoding/json"
 	"errors"
 	"fmt"
+	"io"
 	"time"
+
+	"github.com/klauspost/compress/zstd"
 
 	"github.com/skein-dev/skein/internal/backup/sparsetar"
 )
@@ -39,7 +44,7 @@ const (
 	blockSumsFile  = "BLOCKSUMS"
 )
 
-// Format versions. A reader rejects a newer one, so Write uses the oldest that suffices.
+// Format versions. A reader rejects a newer one, so Pack uses the oldest that suffices.
 const (
 	// CompatibleFormat can be read by every release.
 	CompatibleFormat = 1
@@ -51,7 +56,7 @@ const (
 
 // About is the metadata of an archive.
 type About struct {
-	// Format is set by Write.
+	// Format is set by Pack.
 	Format int    `json:"format"`
 	ID     string `json:"id"`             // backup ID
 	Base   string `json:"base,omitempty"` // ID of the full backup that an incremental one is based on
@@ -78,6 +83,15 @@ type Result struct {
 	Files   int64    // number of entries, including all directories but the root
 	Bytes   int64    // file data in the archive, excluding holes
 	Notices []string // messages for the user about what was not preserved
+}
+
+type sum [sha256.Size]byte
+
+// maxWindow limits the memory that a compressed file can make its reader allocate, in bytes.
+const maxWindow = 128 << 20
+
+func decompress(r io.Reader) (*zstd.Decoder, error) {
+	return zstd.NewReader(r, zstd.WithDecoderConcurrency(1), zstd.WithDecoderLowmem(true), zstd.WithDecoderMaxWindow(maxWindow))
 }
 
 // ErrDamaged is wrapped by the errors for an incomplete or invalid archive.

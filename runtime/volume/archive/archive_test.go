@@ -26,18 +26,27 @@ const noLimit = 1 << 40
 
 func hexSum(b []byte) string { return fmt.Sprintf("%x", sum(hashOf(b))) }
 
-func save(t *testing.T, dir, id string, base *Index) ([]byte, *Index, *Result) {
+func save(t *testing.T, dir, id string) ([]byte, *Result) {
 	t.Helper()
 	var out bytes.Buffer
-	res, index, err := Write(t.Context(), &out, dir, About{ID: id, Volume: "pvc-1", Claim: "default/data", Moment: time.Unix(1e9, 0).UTC()}, base)
+	res, err := Pack(t.Context(), &out, dir, About{ID: id, Volume: "pvc-1", Claim: "default/data", Moment: time.Unix(1e9, 0).UTC()})
 	noError(t, err)
-	return out.Bytes(), index, res
+	return out.Bytes(), res
+}
+
+// storedChain returns a full archive with the ID "one" and its changes, in the format of release 0.7.0.
+func storedChain(t *testing.T, name string) (full, changes []byte) {
+	t.Helper()
+	full, fullErr := os.ReadFile(filepath.Join("testdata/chains", name, "full.tar.zst"))
+	changes, changesErr := os.ReadFile(filepath.Join("testdata/chains", name, "changes.tar.zst"))
+	noError(t, fullErr, changesErr)
+	return full, changes
 }
 
 func TestDamagedArchiveIsRejected(t *testing.T) {
 	dir := t.TempDir()
 	noError(t, os.WriteFile(filepath.Join(dir, "f"), bytes.Repeat([]byte("skein"), 4000), 0o600))
-	body, _, _ := save(t, dir, "one", nil)
+	body, _ := save(t, dir, "one")
 	for name, bad := range map[string][]byte{
 		"empty": nil, "not an archive": []byte("PK\x03\x04 is a zip"), "half": body[:len(body)/2], "last byte missing": body[:len(body)-1],
 		"one bit flipped": slices.Concat(body[:len(body)/2], []byte{body[len(body)/2] ^ 1}, body[len(body)/2+1:]),
@@ -116,7 +125,7 @@ func FuzzNames(f *testing.F) {
 	f.Fuzz(func(t *testing.T, name, list string) {
 		if rel, err := dataPath(dataDir + "/" + name); err == nil && len(name) < 4096 {
 			var got []string
-			noError(t, readDeleted(strings.NewReader(deletedLine(rel)), func(n string) error { got = append(got, n); return nil }))
+			noError(t, readDeleted(strings.NewReader(nameLine("", dataDir+"/"+rel)), func(n string) error { got = append(got, n); return nil }))
 			noError(t, readSums(strings.NewReader(nameLine(hexSum(nil)+"  ", dataDir+"/"+name)), func(n string, _ sum) error { got = append(got, n); return nil }))
 			if len(got) != 2 || got[0] != rel || got[1] != rel {
 				t.Errorf("%q was read as %q", name, got)
@@ -133,27 +142,13 @@ func FuzzNames(f *testing.F) {
 	})
 }
 
-func FuzzReadIndex(f *testing.F) {
-	var good bytes.Buffer
-	x := &Index{ID: "one", entries: map[string]entry{"f": {kind: tar.TypeReg, data: sum{1}}}}
-	if err := x.Write(&good); err != nil {
-		f.Fatal(err)
-	}
-	f.Add(good.Bytes())
-	f.Fuzz(func(t *testing.T, body []byte) {
-		if got, err := ReadIndex(bytes.NewReader(body)); err == nil && got.ID == "" {
-			t.Error("ReadIndex accepted an index without an ID")
-		}
-	})
-}
-
 func TestEmptyFilesCountTowardLimit(t *testing.T) {
 	dir := t.TempDir()
 	for i := range 100 {
 		noError(t, os.WriteFile(filepath.Join(dir, strconv.Itoa(i)), nil, 0o600))
 	}
 	var body bytes.Buffer
-	_, _, err := Write(t.Context(), &body, dir, About{ID: "full"}, nil)
+	_, err := Pack(t.Context(), &body, dir, About{ID: "full"})
 	noError(t, err)
 	if _, err := Unpack(t.Context(), t.TempDir(), 50*entrySize, bytes.NewReader(body.Bytes())); !errors.Is(err, ErrNoRoom) {
 		t.Errorf("100 files with room for 50: got %v, want ErrNoRoom", err)

@@ -64,11 +64,6 @@ type layout struct {
 	start       int64 // where the device has the whole file in one piece; 0 if it does not
 }
 
-// hasSum reports whether the file is known to have a checksum.
-func (l layout) hasSum(want sum, sparse bool) bool {
-	return l.cached != nil && l.cached.sum == want && l.cached.sparse == sparse
-}
-
 // NewCache returns an empty Cache for the snapshot at a position.
 func NewCache(position changes.Position) *Cache {
 	return &Cache{position: position, files: map[fingerprint]*cachedFile{}}

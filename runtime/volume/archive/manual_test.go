@@ -16,7 +16,7 @@ import (
 	"github.com/skein-dev/skein/runtime/disk/disktest"
 )
 
-// The commands for removing deleted files, from docs/reference/backups.md.
+// The commands for removing deleted files, from docs/reference/volume-backups.md.
 const (
 	removeDeleted = `xargs -rd '\n' rm -rf -- <deleted`
 	removeEscaped = `sed -n 's/^\\//p' deleted | xargs -rd '\n' printf '%b\0' | xargs -r0 rm -rf --`
@@ -42,21 +42,9 @@ func wantRestored(t *testing.T, dir string, full, changes []byte, remove string)
 
 func TestDeletedNamesCanBeRemovedByHand(t *testing.T) {
 	t.Parallel()
-	for name, format := range map[string]int{`d/back\nslash`: 1, "d/cr\r": 1, "d/new\nline": 1, "d/a\nb/c": 1, "new\nline": 2} {
-		dir := t.TempDir()
-		at := func(name string) string { return filepath.Join(dir, name) }
-		noError(t, os.MkdirAll(at("d/a\nb"), 0o700))
-		for _, file := range []string{name, "d/kept", "d/new", "d/a\nb/kept", "z"} {
-			noError(t, os.WriteFile(at(file), []byte(file), 0o600))
-		}
-		noError(t, os.Link(at("d/kept"), at("later")), os.Link(at("d/new"), at("before")))
-		full, index, _ := save(t, dir, "one", nil)
-		noError(t, os.Remove(at(name)))
-		changes, _, res := save(t, dir, "two", index)
-		if res.Format != format {
-			t.Errorf("after deleting %q: format %d, want %d", name, res.Format, format)
-		}
-		wantRestored(t, dir, full, changes, removeDeleted)
+	for _, name := range []string{"backslash", "carriage-return", "newline", "newline-in-parent", "newline-in-root"} {
+		full, changes := storedChain(t, name)
+		wantRestored(t, storedResult(t, name), full, changes, removeDeleted)
 	}
 }
 
@@ -64,7 +52,7 @@ func TestTarRestoresHugeHoles(t *testing.T) {
 	t.Parallel()
 	dir, byHand := t.TempDir(), t.TempDir()
 	writeAt(t, dir+"/disk.img", hugeSize, hugeSize/2, "data")
-	full, _, _ := save(t, dir, "one", nil)
+	full, _ := save(t, dir, "one")
 	unpackByHand(t, byHand, full)
 	run(t, byHand, "sha256sum", "--strict", "--quiet", "-c", "SHA256SUMS")
 	wantAt(t, byHand+"/data/disk.img", hugeSize, hugeSize/2, "data")
@@ -83,11 +71,6 @@ func TestReleasedArchives(t *testing.T) {
 	run(t, dir, "sh", fixtures+"/tree.sh", "full")
 	run(t, dir, "sh", fixtures+"/tree.sh", "changes")
 	wantRestored(t, dir, read("full.tar.zst"), read("changes.tar.zst"), removeDeleted+" && "+removeEscaped)
-
-	index, err := ReadIndex(bytes.NewReader(read("full.index")))
-	noError(t, err)
-	changes, _, _ := save(t, dir, "new", index)
-	wantRestored(t, dir, read("full.tar.zst"), changes, removeDeleted)
 }
 
 func TestMetadataAtTheLimitsOfFileSystems(t *testing.T) {
@@ -106,7 +89,7 @@ func TestMetadataAtTheLimitsOfFileSystems(t *testing.T) {
 		times := []unix.Timespec{{}, {Sec: sec, Nsec: 25e7}}
 		noError(t, unix.UtimesNano(dir+"/"+name, times), unix.UtimesNano(dir+"/"+name+"-sparse", times))
 	}
-	full, _, _ := save(t, dir, "one", nil)
+	full, _ := save(t, dir, "one")
 	unpack := func(to string, from io.Reader) string {
 		res, err := Unpack(t.Context(), to, noLimit, from)
 		noError(t, err)

@@ -26,14 +26,19 @@ func nameLine(prefix, name string) string {
 	return prefix + name + "\n"
 }
 
-// deletedLine returns the line for a name in the deleted list. Backslashes are not escaped, because
-// xargs would not unescape them.
-func deletedLine(name string) string {
-	name = path.Join(dataDir, name)
-	if strings.Contains(name, "\n") {
-		return nameLine("", name)
+// covers reports whether set contains name or one of its ancestors.
+func covers(set map[string]bool, name string) bool {
+	if len(set) == 0 {
+		return false
 	}
-	return name + "\n"
+	for !set[name] {
+		cut := strings.LastIndexByte(name, '/')
+		if cut < 0 {
+			return set["."]
+		}
+		name = name[:cut]
+	}
+	return true
 }
 
 // maxLine is more than the longest escaped path and its checksum.

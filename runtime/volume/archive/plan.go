@@ -1,13 +1,9 @@
 package archive
 
 import (
-	"archive/tar"
 	"cmp"
 	"context"
-	"maps"
-	"path"
 	"slices"
-	"strings"
 
 	"golang.org/x/sys/unix"
 
@@ -28,21 +24,18 @@ type inode struct{ dev, ino uint64 }
 
 // plan holds the information about a volume that is needed before writing its archive.
 type plan struct {
-	format  int
-	names   []string        // in archive order, starting with "."
-	isDir   map[string]bool // contains every name
-	sparse  map[inode]bool  // files that get a sparseChecksum
-	deleted map[string]bool // names to remove before unpacking; those that still exist are written again
+	format int
+	names  []string       // in archive order, starting with "."
+	sparse map[inode]bool // files that get a sparseChecksum
 
-	layouts map[inode]layout // of the regular files, if there is a Cache
-	reads   []fileRead       // the files that will probably be read, in order
-	bytes   int64            // their data
+	reads []fileRead // the files that have data, in order
+	bytes int64      // their data
 }
 
 // newPlan lists the volume in dir and chooses the oldest format that can hold it.
-func newPlan(ctx context.Context, dir string, base *Index, cache *Cache) (*plan, error) {
-	p := &plan{format: CompatibleFormat, isDir: map[string]bool{}, sparse: map[inode]bool{}, deleted: map[string]bool{}}
-	p.layouts = map[inode]layout{}
+func newPlan(ctx context.Context, dir string) (*plan, error) {
+	p := &plan{format: CompatibleFormat, sparse: map[inode]bool{}}
+	linked := map[inode]bool{}
 	holes := map[inode]int64{}
 	longPaths := false
 	var order []inode
@@ -52,7 +45,6 @@ func newPlan(ctx context.Context, dir string, base *Index, cache *Cache) (*plan,
 			return nil // a socket has no data, and the process that owns it recreates it
 		}
 		p.names = append(p.names, name)
-		p.isDir[name] = e.Type() == unix.S_IFDIR
 		longPaths = longPaths || len(name) >= unix.PathMax
 		id := inode{e.Stat.Dev, e.Stat.Ino}
 		if e.Type() == unix.S_IFREG && e.Stat.Size >= minSparseSize && holes[id] == 0 {
@@ -65,10 +57,12 @@ func newPlan(ctx context.Context, dir string, base *Index, cache *Cache) (*plan,
 				order = append(order, id)
 			}
 		}
-		if e.Type() == unix.S_IFREG && e.Stat.Size > 0 {
-			if err := p.addFile(e, name, base, cache); err != nil {
-				return err
-			}
+		if e.Type() == unix.S_IFREG && e.Stat.Size > 0 && !linked[id] {
+			p.reads = append(p.reads, fileRead{name: name, size: aheadSize(&e.Stat)})
+			p.bytes += dataSize(&e.Stat)
+		}
+		if e.Stat.Nlink > 1 {
+			linked[id] = true
 		}
 		return ctx.Err()
 	})
@@ -84,40 +78,10 @@ func newPlan(ctx context.Context, dir string, base *Index, cache *Cache) (*plan,
 			budget -= holes[id]
 		}
 	}
-	if base != nil {
-		p.findDeleted(base)
-	}
-	if longPaths || len(p.sparse) > 0 || p.deleted["."] {
+	if longPaths || len(p.sparse) > 0 {
 		p.format = format
 	}
 	return p, nil
-}
-
-// addFile looks up a regular file in the cache, and predicts whether it will be read.
-func (p *plan) addFile(e *disk.Entry, name string, base *Index, cache *Cache) error {
-	id := inode{e.Stat.Dev, e.Stat.Ino}
-	if _, linked := p.layouts[id]; linked {
-		return nil
-	}
-
-	var found layout
-	if cache != nil {
-		fd, err := openFile(e.Dir, e.Name)
-		if err != nil {
-			return err
-		}
-		found = cache.find(fd, &e.Stat)
-		unix.Close(fd)
-	}
-	if cache != nil || e.Stat.Nlink > 1 {
-		p.layouts[id] = found
-	}
-
-	if base == nil || found.cached == nil || found.cached.sum != base.entries[name].data {
-		p.reads = append(p.reads, fileRead{name: name, size: aheadSize(&e.Stat)})
-		p.bytes += dataSize(&e.Stat)
-	}
-	return nil
 }
 
 func holeBytes(e *disk.Entry) (int64, error) {
@@ -128,40 +92,4 @@ func holeBytes(e *disk.Entry) (int64, error) {
 	defer f.Close()
 	parts, err := sparsetar.DataParts(f, e.Stat.Size)
 	return e.Stat.Size - sparsetar.DataBytes(parts), err
-}
-
-// findDeleted fills p.deleted. A manual restore reads the list with "xargs -d '\n'", so the list
-// cannot hold a name with a newline. The directory that contains such a name is listed instead, and
-// is then written again.
-func (p *plan) findDeleted(base *Index) {
-	// A directory sorts before its contents.
-	for _, name := range slices.Sorted(maps.Keys(base.entries)) {
-		isDir, exists := p.isDir[name]
-		if exists && isDir == (base.entries[name].kind == tar.TypeDir) || p.isDeleted(name) {
-			continue
-		}
-		listed := name
-		for strings.Contains(listed, "\n") {
-			listed = path.Dir(listed)
-		}
-		p.deleted[listed] = true
-	}
-}
-
-// isDeleted reports whether name or one of its ancestors is on the deleted list.
-func (p *plan) isDeleted(name string) bool { return covers(p.deleted, name) }
-
-// covers reports whether set contains name or one of its ancestors.
-func covers(set map[string]bool, name string) bool {
-	if len(set) == 0 {
-		return false
-	}
-	for !set[name] {
-		cut := strings.LastIndexByte(name, '/')
-		if cut < 0 {
-			return set["."]
-		}
-		name = name[:cut]
-	}
-	return true
 }

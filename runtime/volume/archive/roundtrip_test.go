@@ -122,7 +122,7 @@ func diskBlocks(t *testing.T, path string) int64 {
 func TestRoundTripAllFileTypes(t *testing.T) {
 	dir := newTestVolume(t)
 	restored := t.TempDir()
-	body, _, res := save(t, dir, "one", nil)
+	body, res := save(t, dir, "one")
 	if len(body) > 64<<10 {
 		t.Errorf("archive has %d bytes, want 44 MB of holes to be omitted", len(body))
 	}
@@ -145,21 +145,13 @@ func TestRoundTripAllFileTypes(t *testing.T) {
 func TestRestoreWithTar(t *testing.T) {
 	dir := newTestVolume(t)
 	byHand := t.TempDir()
-	full, index, _ := save(t, dir, "one", nil)
+	full, _ := save(t, dir, "one")
 	unpackByHand(t, byHand, full)
 	if diff := cmp.Diff(describeTree(t, dir), describeTree(t, filepath.Join(byHand, "data"))); diff != "" {
 		t.Errorf("tree unpacked by tar (-want +got):\n%s", diff)
 	}
 	if n := diskBlocks(t, filepath.Join(byHand, "data/holes")); n > 64<<10 {
 		t.Errorf("tar filled the holes: %d bytes", n)
-	}
-	mutateTree(t, dir)
-	changes, _, _ := save(t, dir, "two", index)
-	unpackByHand(t, byHand, changes, "deleted")
-	run(t, byHand, "sh", "-c", `xargs -rd '\n' rm -rf -- <deleted`)
-	unpackByHand(t, byHand, changes)
-	if diff := cmp.Diff(describeTree(t, dir), describeTree(t, filepath.Join(byHand, "data"))); diff != "" {
-		t.Errorf("tree after the incremental archive (-want +got):\n%s", diff)
 	}
 	run(t, byHand, "sha256sum", "--quiet", "-c", "SHA256SUMS")
 }
@@ -186,45 +178,23 @@ func run(t *testing.T, dir string, args ...string) {
 	}
 }
 
-// mutateTree makes every kind of change.
-func mutateTree(t *testing.T, dir string) {
+// storedResult returns a directory with the files that a stored chain was created from.
+func storedResult(t *testing.T, name string) string {
 	t.Helper()
-	at := func(name string) string { return filepath.Join(dir, name) }
-	before, err := os.Stat(at("setuid"))
+	body, err := os.ReadFile(filepath.Join("testdata/chains", name, "result.tar.zst"))
 	noError(t, err)
-	noError(
-		t,
-		os.RemoveAll(at("long")), os.Remove(at(`\begins`)), os.Remove(at("pipe")),
-		os.WriteFile(at("pipe"), []byte("a file now"), 0o600),
-		os.RemoveAll(at("a/empty")), os.Symlink("text", at("a/empty")), // a directory becomes a symlink
-		os.Remove(at("broken")), os.Mkdir(at("broken"), 0o700), os.WriteFile(at("broken/in"), nil, 0o600),
-		os.Chmod(at("a/nothing"), 0o444),
-		os.WriteFile(at("setuid"), []byte("y"), 0o600), os.Chtimes(at("setuid"), before.ModTime(), before.ModTime()), // same size and mtime
-		os.Remove(at("a/text")), os.WriteFile(at("a/text"), []byte("no longer linked"), 0o600),
-		os.WriteFile(at("new"), []byte("new"), 0o600), os.Link(at("new"), at("newer")),
-	)
+
+	dir := t.TempDir()
+	unpackByHand(t, dir, body)
+	return filepath.Join(dir, "data")
 }
 
-func TestIncrementalRoundTrip(t *testing.T) {
-	dir := newTestVolume(t)
-	restored := t.TempDir()
-	noError(t, os.WriteFile(filepath.Join(dir, "large"), bytes.Repeat([]byte("0123456789abcdef"), 1<<16), 0o600))
-	full, index, _ := save(t, dir, "one", nil)
-	var saved bytes.Buffer
-	noError(t, index.Write(&saved))
-	index, err := ReadIndex(&saved)
-	noError(t, err)
-	mutateTree(t, dir)
-	changes, _, res := save(t, dir, "two", index)
-	if res.Base != "one" || res.Bytes > 1000 {
-		t.Errorf("incremental archive has %d bytes of data and base %q, want at most 1000 bytes and base one", res.Bytes, res.Base)
-	}
-	if _, err := Unpack(t.Context(), restored, noLimit, bytes.NewReader(full), bytes.NewReader(changes)); err != nil {
-		t.Fatal(err)
-	}
-	if diff := cmp.Diff(describeTree(t, dir), describeTree(t, restored)); diff != "" {
-		t.Errorf("restored tree (-want +got):\n%s", diff)
-	}
+// The chain has every kind of change to the files of newTestVolume.
+func TestStoredChainWithAllFileTypes(t *testing.T) {
+	dir := storedResult(t, "all-types")
+	full, changes := storedChain(t, "all-types")
+	wantRestored(t, dir, full, changes, removeDeleted)
+
 	for name, list := range map[string][][]byte{"incremental only": {changes}, "both": {full, changes}} {
 		var in []io.Reader
 		for _, b := range list {
@@ -237,7 +207,7 @@ func TestIncrementalRoundTrip(t *testing.T) {
 	if _, err := Unpack(t.Context(), t.TempDir(), noLimit, bytes.NewReader(changes)); err == nil || errors.Is(err, ErrDamaged) || !strings.Contains(err.Error(), "full backup one") {
 		t.Errorf("Unpack of an incremental archive without its base = %v, want an error that names the full backup", err)
 	}
-	other, _, _ := save(t, dir, "three", nil)
+	other, _ := save(t, dir, "three")
 	if _, err := Unpack(t.Context(), t.TempDir(), noLimit, bytes.NewReader(other), bytes.NewReader(changes)); err == nil {
 		t.Error("Unpack accepted an incremental archive on the wrong base")
 	}
@@ -246,7 +216,7 @@ func TestIncrementalRoundTrip(t *testing.T) {
 func TestSocketIsOmittedWithoutNotice(t *testing.T) {
 	dir, restored := t.TempDir(), t.TempDir()
 	noError(t, unix.Mknod(filepath.Join(dir, "db.sock"), unix.S_IFSOCK|0o777, 0))
-	body, _, res := save(t, dir, "one", nil)
+	body, res := save(t, dir, "one")
 	if len(res.Notices) > 0 {
 		t.Errorf("got the notices %q, want none", res.Notices)
 	}
@@ -258,7 +228,7 @@ func TestSocketIsOmittedWithoutNotice(t *testing.T) {
 }
 
 func TestRootIsNotCountedAsFile(t *testing.T) {
-	body, _, written := save(t, t.TempDir(), "one", nil)
+	body, written := save(t, t.TempDir(), "one")
 	restored, err := Unpack(t.Context(), t.TempDir(), noLimit, bytes.NewReader(body))
 	noError(t, err)
 

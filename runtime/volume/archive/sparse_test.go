@@ -44,15 +44,11 @@ func TestHugeHolesAreSkipped(t *testing.T) {
 	file := filepath.Join(dir, "disk.img")
 	writeAt(t, file, hugeSize, hugeSize/2, "first")
 	noError(t, os.Link(file, filepath.Join(dir, "link")), os.WriteFile(filepath.Join(dir, "plain"), []byte("plain"), 0o600))
-	full, index, res := save(t, dir, "one", nil)
+	full, res := save(t, dir, "one")
 	if res.Format != 2 {
 		t.Errorf("format %d, want 2", res.Format)
 	}
-	if _, _, res := save(t, dir, "same", index); res.Bytes != 0 {
-		t.Errorf("an unchanged volume has %d bytes of changes", res.Bytes)
-	}
-	writeAt(t, file, hugeSize, hugeSize/2, "other") // same size and mtime
-	changes, _, _ := save(t, dir, "two", index)
+	_, changes := storedChain(t, "huge-holes") // of the same tree; replaces "first"
 	_, err := Check(t.Context(), bytes.NewReader(changes))
 	noError(t, err)
 	_, err = Unpack(t.Context(), restored, 1<<20, bytes.NewReader(full), bytes.NewReader(changes))
@@ -82,7 +78,7 @@ func TestPlanPrefersTheCompatibleFormat(t *testing.T) {
 		dir := t.TempDir()
 		writeAt(t, dir+"/a", tt.size, 0, "a")
 		writeAt(t, dir+"/b", tt.size, 0, "b")
-		p, err := newPlan(t.Context(), dir, nil, nil)
+		p, err := newPlan(t.Context(), dir)
 		noError(t, err)
 		if p.format != tt.want {
 			t.Errorf("two files of %d bytes: format %d, want %d", tt.size, p.format, tt.want)

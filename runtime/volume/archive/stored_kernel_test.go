@@ -197,69 +197,19 @@ func TestStoreBlocksReadsOnlyWhatItMust(t *testing.T) {
 func TestDamagedFileIsReadAgain(t *testing.T) {
 	t.Parallel()
 	file := &memoryFile{stored: map[blocks.ID][]byte{}}
-	var base *Index
-	for name, backUp := range map[string]func(dir string, cache *Cache){
-		"blocks": func(dir string, cache *Cache) { storeAndRestore(t, file, Source{Dir: dir}, cache) },
-		"archive": func(dir string, cache *Cache) {
-			_, index, err := WriteCached(t.Context(), new(bytes.Buffer), dir, About{ID: "id"}, base, cache)
-			noError(t, err)
-			if base == nil {
-				base = index
-			}
-		},
-	} {
-		// The first backup has read the damage of a. That of b is found later, and is in no backup.
-		d := newTestDevice(t)
-		for i, reused := range []map[string]bool{{"a": false}, {"a": false, "b": true}, {"b": true}} {
-			d.snapshot(func(dir string, cache *Cache) {
-				backUp(dir, cache)
-				for path, want := range reused {
-					if got, err := cache.ForgetIfRead(dir, path); got != want || err != nil {
-						t.Errorf("%s, backup %d: ForgetIfRead(%s) = %t, %v; want %t", name, i, path, got, err, want)
-					}
-				}
-			})
-		}
-	}
-}
 
-func TestIncrementalArchiveUsesCachedChecksums(t *testing.T) {
-	t.Parallel()
+	// The first backup has read the damage of a. That of b is found later, and is in no backup.
 	d := newTestDevice(t)
-	var full bytes.Buffer
-	var base *Index
-	d.snapshot(func(dir string, cache *Cache) {
-		var err error
-		_, base, err = WriteCached(t.Context(), &full, dir, About{ID: "full"}, nil, cache)
-		noError(t, err)
-	})
-
-	backUp := func(step string) (restored string) {
-		var incremental bytes.Buffer
+	for i, reused := range []map[string]bool{{"a": false}, {"a": false, "b": true}, {"b": true}} {
 		d.snapshot(func(dir string, cache *Cache) {
-			result, _, err := WriteCached(t.Context(), &incremental, dir, About{ID: step}, base, cache)
-			noError(t, err)
-			if result.Bytes != testFileSize {
-				t.Errorf("%s: the archive has %d bytes, want one file", step, result.Bytes)
+			storeAndRestore(t, file, Source{Dir: dir}, cache)
+			for path, want := range reused {
+				if got, err := cache.ForgetIfRead(dir, path); got != want || err != nil {
+					t.Errorf("backup %d: ForgetIfRead(%s) = %t, %v; want %t", i, path, got, err, want)
+				}
 			}
 		})
-
-		restored = t.TempDir()
-		_, err := Unpack(t.Context(), restored, 1<<30, bytes.NewReader(full.Bytes()), &incremental)
-		noError(t, err)
-		return restored
 	}
-
-	d.overwrite("b")
-	d.checkFiles("first", backUp("first"))
-	d.checkFiles("second", backUp("second")) // b is unchanged, but still differs from the base
-
-	// A change that the log misses shows that the file is not read.
-	log := d.log
-	d.log = changes.NewLog()
-	d.overwrite("a")
-	d.log = log
-	backUp("third")
 }
 
 func TestNeighbouringFilesShareARead(t *testing.T) {

@@ -2,7 +2,6 @@ package archive
 
 import (
 	"archive/tar"
-	"bytes"
 	"context"
 	"crypto/sha256"
 	"encoding/json"
@@ -25,40 +24,34 @@ import (
 	"github.com/skein-dev/skein/runtime/disk"
 )
 
-// Write archives the files in dir, which must not change meanwhile. If base is not nil, it writes
-// an incremental archive that omits unchanged files. The returned Index can be the base of later
-// archives.
-func Write(ctx context.Context, w io.Writer, dir string, about About, base *Index) (*Result, *Index, error) {
-	return WriteCached(ctx, w, dir, about, base, nil)
+// Write is Pack with the signature that agent/volume/hostmove uses.
+func Write(ctx context.Context, w io.Writer, dir string, about About, _ *struct{}) (*Result, *struct{}, error) {
+	result, err := Pack(ctx, w, dir, about)
+	return result, nil, err
 }
 
-// WriteCached is like Write, but takes the checksums of unchanged files from a Cache, which may be
-// nil. An incremental archive then does not read the files that it omits.
-func WriteCached(
-	ctx context.Context, w io.Writer, dir string, about About, base *Index, cache *Cache,
-) (*Result, *Index, error) {
-	p, err := newPlan(ctx, dir, base, cache)
+// Pack archives the files in dir, which must not change meanwhile.
+func Pack(ctx context.Context, w io.Writer, dir string, about About) (*Result, error) {
+	p, err := newPlan(ctx, dir)
 	if err != nil {
-		return nil, nil, err
+		return nil, err
 	}
 	about.Format = p.format
 	about.Base = ""
-	if base != nil {
-		about.Base = base.ID
-	}
+
 	root, err := unix.Open(dir, unix.O_PATH|unix.O_DIRECTORY|unix.O_CLOEXEC|unix.O_NOFOLLOW, 0)
 	if err != nil {
-		return nil, nil, &fs.PathError{Op: "open", Path: dir, Err: err}
+		return nil, &fs.PathError{Op: "open", Path: dir, Err: err}
 	}
 	defer unix.Close(root)
 	zw, err := zstd.NewWriter(w, zstd.WithEncoderLevel(zstd.SpeedFastest), zstd.WithEncoderConcurrency(1))
 	if err != nil {
-		return nil, nil, err
+		return nil, err
 	}
 	a := &writer{
-		ctx: ctx, zw: zw, tar: tar.NewWriter(zw), root: root, plan: p, base: base, result: &Result{About: about},
-		index: &Index{ID: about.ID, entries: map[string]entry{}}, links: map[inode]firstLink{}, buf: make([]byte, 256<<10),
-		cache: cache, ahead: newReadAhead(root, p.reads), meter: backupsource.MeterOf(ctx),
+		ctx: ctx, zw: zw, tar: tar.NewWriter(zw), root: root, plan: p, result: &Result{About: about},
+		sums: map[string]fileSum{}, links: map[inode]string{}, buf: make([]byte, 256<<10),
+		ahead: newReadAhead(root, p.reads), meter: backupsource.MeterOf(ctx),
 	}
 	a.meter.Expect(p.bytes)
 	err = a.writeAll()
@@ -66,16 +59,15 @@ func WriteCached(
 		err = a.tar.Close()
 	}
 	if err := errors.Join(err, zw.Close()); err != nil {
-		return nil, nil, err
+		return nil, err
 	}
-	return a.result, a.index, nil
+	return a.result, nil
 }
 
-// firstLink is the first name seen for a hard-linked file.
-type firstLink struct {
-	name    string
-	data    sum
-	written bool // in this archive
+// A fileSum is the checksum of a regular file.
+type fileSum struct {
+	data   sum
+	sparse bool // data is a sparseChecksum
 }
 
 type writer struct {
@@ -84,12 +76,10 @@ type writer struct {
 	tar    *tar.Writer
 	root   int
 	plan   *plan
-	base   *Index
 	result *Result
-	index  *Index
-	links  map[inode]firstLink
+	sums   map[string]fileSum // by name
+	links  map[inode]string   // the first name of each file with hard links
 	buf    []byte
-	cache  *Cache
 	ahead  *readAhead
 	meter  *backupsource.Meter
 }
@@ -102,15 +92,6 @@ func (a *writer) writeAll() error {
 	if err := a.writeMeta(aboutFile, append(about, '\n')); err != nil {
 		return err
 	}
-	if a.base != nil {
-		var list bytes.Buffer
-		for _, name := range slices.Sorted(maps.Keys(a.plan.deleted)) {
-			list.WriteString(deletedLine(name))
-		}
-		if err := a.writeMeta(deletedFile, list.Bytes()); err != nil {
-			return err
-		}
-	}
 	for _, name := range a.plan.names {
 		if err := a.ctx.Err(); err != nil {
 			return err
@@ -119,7 +100,7 @@ func (a *writer) writeAll() error {
 			return fmt.Errorf("%s: %w", disk.QuotePath(name), err)
 		}
 	}
-	plain, sparse := a.sums()
+	plain, sparse := a.sumLists()
 	if len(sparse) > 0 {
 		if err := a.writeMeta(sparseSumsFile, sparse); err != nil {
 			return err
@@ -144,13 +125,10 @@ func metaHeader(name string, size int, at time.Time) *tar.Header {
 	return &tar.Header{Name: name, Typeflag: tar.TypeReg, Mode: 0o600, Size: int64(size), ModTime: at.Truncate(time.Second), Format: tar.FormatPAX}
 }
 
-// sums returns the checksum lists for all regular files of the volume, by kind of checksum.
-func (a *writer) sums() (plain, sparse []byte) {
-	for _, name := range slices.Sorted(maps.Keys(a.index.entries)) {
-		e := a.index.entries[name]
-		if e.kind != tar.TypeReg && e.kind != tar.TypeLink {
-			continue
-		}
+// sumLists returns the checksum lists for all regular files of the volume, by kind of checksum.
+func (a *writer) sumLists() (plain, sparse []byte) {
+	for _, name := range slices.Sorted(maps.Keys(a.sums)) {
+		e := a.sums[name]
 		line := nameLine(fmt.Sprintf("%x  ", e.data), dataDir+"/"+name)
 		if e.sparse {
 			sparse = append(sparse, line...)
@@ -161,7 +139,7 @@ func (a *writer) sums() (plain, sparse []byte) {
 	return plain, sparse
 }
 
-// file writes one file, unless it is unchanged from the base.
+// file writes one file.
 func (a *writer) file(name string) error {
 	dir, err := disk.OpenBeneath(a.root, path.Dir(name), unix.O_PATH|unix.O_DIRECTORY)
 	if err != nil {
@@ -191,52 +169,28 @@ func (a *writer) file(name string) error {
 	if h.PAXRecords, err = attributes(disk.PathAt(dir, path.Base(name))); err != nil {
 		return err
 	}
-	key := inode{st.Dev, st.Ino}
-	target, linked := a.links[key]
-	if linked {
-		h.Typeflag = tar.TypeLink
-		h.Linkname = dataDir + "/" + target.name
-		h.Size = 0
-		h.PAXRecords = nil
-	}
-	e := entry{kind: h.Typeflag, meta: hashMeta(h), data: target.data, sparse: a.plan.sparse[key]}
-	prev := entry{}
-	known := false
-	if a.base != nil && !a.plan.isDeleted(name) {
-		prev, known = a.base.entries[name]
-	}
-	same := known && prev.kind == e.kind && prev.meta == e.meta
-	written := false
-	switch h.Typeflag {
-	case tar.TypeReg:
-		layout := a.plan.layouts[key]
-		unchanged := same && layout.hasSum(prev.data, e.sparse)
-		if unchanged {
-			e.data = prev.data
-		} else if written, err = a.regular(fd, name, h, &e, same, prev.data); err != nil {
-			return err
-		}
-		a.cache.add(layout, &cachedFile{sum: e.data, sparse: e.sparse, read: !unchanged})
-		if st.Nlink > 1 {
-			a.links[key] = firstLink{name, e.data, written}
-		}
-	case tar.TypeLink:
-		if !same || target.written {
-			written = true
-			err = a.tar.WriteHeader(h)
-		}
-	default:
-		if !same || h.Typeflag == tar.TypeDir { // unpacking changes the mtime of directories
-			written = true
-			err = a.tar.WriteHeader(h)
-		}
-	}
-	if written && name != "." {
+	if name != "." {
 		a.result.Files++
 	}
-	if name != "." {
-		a.index.entries[name] = e
+
+	key := inode{st.Dev, st.Ino}
+	if first, linked := a.links[key]; linked {
+		h.Typeflag = tar.TypeLink
+		h.Linkname = dataDir + "/" + first
+		h.Size = 0
+		h.PAXRecords = nil
+		a.sums[name] = a.sums[first]
 	}
+	if h.Typeflag != tar.TypeReg {
+		return a.tar.WriteHeader(h)
+	}
+
+	if st.Nlink > 1 {
+		a.links[key] = name
+	}
+	sparse := a.plan.sparse[key]
+	data, err := a.regular(fd, name, h, sparse)
+	a.sums[name] = fileSum{data: data, sparse: sparse}
 	return err
 }
 
@@ -274,29 +228,17 @@ func header(fd int, st *unix.Stat_t) (*tar.Header, error) {
 	return h, nil
 }
 
-// hashMeta hashes the metadata of a file. The hashed text must not change, because indexes store
-// the result.
-func hashMeta(h *tar.Header) sum {
-	var text bytes.Buffer
-	fmt.Fprintf(&text, "%c %o %d %d %d %d %d %d %q", h.Typeflag, h.Mode, h.Uid, h.Gid, h.Size, h.ModTime.UnixNano(), h.Devmajor, h.Devminor, h.Linkname)
-	for _, name := range slices.Sorted(maps.Keys(h.PAXRecords)) {
-		fmt.Fprintf(&text, " %q=%q", name, h.PAXRecords[name])
-	}
-	return sha256.Sum256(text.Bytes())
-}
-
 // errChanged means that a source file was modified while it was being archived.
 var errChanged = errors.New("file changed while it was being read")
 
-// regular sets e.data, and writes the file unless the base has the same metadata and checksum.
-// Equal metadata does not imply equal contents, because programs can set the modification time.
-func (a *writer) regular(fd int, name string, h *tar.Header, e *entry, sameMeta bool, baseData sum) (written bool, err error) {
+// regular writes a regular file, and returns its checksum.
+func (a *writer) regular(fd int, name string, h *tar.Header, sparse bool) (sum, error) {
 	f, err := os.Open("/proc/self/fd/" + strconv.Itoa(fd))
 	if err != nil {
-		return false, err
+		return sum{}, err
 	}
 	defer f.Close()
-	c := &content{size: h.Size, sparse: e.sparse, read: func(b []byte, offset int64) (int, error) {
+	c := &content{size: h.Size, sparse: sparse, read: func(b []byte, offset int64) (int, error) {
 		a.ahead.reach(name, offset)
 		n, err := f.ReadAt(b, offset)
 		a.meter.Add(int64(n))
@@ -306,16 +248,10 @@ func (a *writer) regular(fd int, name string, h *tar.Header, e *entry, sameMeta 
 		return n, err
 	}}
 	if c.parts, err = sparsetar.DataParts(f, h.Size); err != nil {
-		return false, err
-	}
-	if sameMeta {
-		if e.data, err = c.copy(a.ctx, a.buf, nil); err != nil || e.data == baseData {
-			return false, err
-		}
+		return sum{}, err
 	}
 	c.parts = sparsetar.Join(c.parts, sparsetar.MaxParts)
-	e.data, err = a.content(h, c)
-	return true, err
+	return a.content(h, c)
 }
 
 // content writes the header and data of a regular file, and returns its checksum.

@@ -57,7 +57,7 @@ func (g *Group) BackUp(ctx context.Context, store clusterbackup.Store, kind Kind
 
 	var file bytes.Buffer
 	err := grouparchive.Write(&file, g.Index(), func(m grouparchive.Member, w io.Writer) error {
-		_, _, err := archive.Write(ctx, w, filepath.Join(g.Dir, m.Name(), "data"), archive.About{Claim: m.Claim}, nil)
+		_, err := archive.Pack(ctx, w, filepath.Join(g.Dir, m.Name(), "data"), archive.About{Claim: m.Claim})
 		return err
 	})
 	if err != nil {
