@@ -83,7 +83,12 @@ func (s *Server) inheritedStatus(old *cluster.BackupSchedule) cluster.BackupSche
 	check := old.Status.Check
 	check.Due = metav1.NewTime(old.CheckDue(s.Cfg.Now())).Rfc3339Copy()
 	check.Error = ""
-	return cluster.BackupScheduleStatus{Check: check, Damaged: old.Status.Damaged, Verified: old.Status.Verified, VerifiedBackup: old.Status.VerifiedBackup}
+	disk := old.Status.Disk
+	disk.LastBackup = old.Status.LastBackupOnDisk()
+	return cluster.BackupScheduleStatus{
+		Check: check, Damaged: old.Status.Damaged, Verified: old.Status.Verified, VerifiedBackup: old.Status.VerifiedBackup,
+		Disk: disk, AbsentDisks: old.Status.AbsentDisks,
+	}
 }
 
 func retentionOf(spec *cluster.BackupScheduleSpec) clusterbackup.Retention {
@@ -108,15 +113,18 @@ func retentionInfo(spec *cluster.BackupScheduleSpec) *skeinv1.BackupRetention {
 // PruneBackups deletes the backups that a schedule no longer retains. latest is the ID of the
 // schedule's newest backup. Like clusterbackup.Prune, it may return both a result and an error.
 func (s *Server) PruneBackups(ctx context.Context, b *cluster.BackupSchedule, latest string) (*clusterbackup.Pruned, error) {
-	bucket, _, err := s.openSchedule(b)
+	dest, _, err := s.openSchedule(b)
 	if err != nil {
 		return nil, err
 	}
-	pruned, err := clusterbackup.Prune(ctx, bucket, latest, retentionOf(&b.Spec))
+	pruned, err := clusterbackup.Prune(ctx, dest, latest, retentionOf(&b.Spec))
 	if errors.Is(err, s3bucket.ErrLocked) { // a later run removes the locked backup
 		err = nil
 	}
-	return pruned, errors.Join(err, bucket.Reclaim(ctx, latest, s.Cfg.Now(), b.Spec.Keep.Duration))
+	if bucket, ok := dest.(*clusterbackup.Bucket); ok {
+		err = errors.Join(err, bucket.Reclaim(ctx, latest, s.Cfg.Now(), b.Spec.Keep.Duration))
+	}
+	return pruned, err
 }
 
 func (s *Server) ownerOf(b *cluster.BackupSchedule) clusterbackup.Owner {
@@ -125,19 +133,19 @@ func (s *Server) ownerOf(b *cluster.BackupSchedule) clusterbackup.Owner {
 
 // CheckPacks calls clusterbackup.CheckPacks for a schedule.
 func (s *Server) CheckPacks(ctx context.Context, b *cluster.BackupSchedule, cursor string, limit time.Duration) (clusterbackup.PackCheck, error) {
-	bucket, _, err := s.openSchedule(b)
+	dest, _, err := s.openSchedule(b)
 	if err != nil {
 		return clusterbackup.PackCheck{Cursor: cursor}, err
 	}
 	share := clusterbackup.Share{Offset: b.Status.Check.Offset, Percent: b.Spec.CheckedPercent()}
-	return clusterbackup.CheckPacks(ctx, bucket, s.ownerOf(b), share, cursor, limit)
+	return clusterbackup.CheckPacks(ctx, dest, s.ownerOf(b), share, cursor, limit)
 }
 
 // LastVerification calls clusterbackup.LastVerification for a schedule.
 func (s *Server) LastVerification(ctx context.Context, b *cluster.BackupSchedule) (clusterbackup.Verification, error) {
-	bucket, _, err := s.openSchedule(b)
+	dest, _, err := s.openSchedule(b)
 	if err != nil {
 		return clusterbackup.Verification{}, err
 	}
-	return clusterbackup.LastVerification(ctx, bucket, s.ownerOf(b))
+	return clusterbackup.LastVerification(ctx, dest, s.ownerOf(b))
 }

@@ -2,7 +2,6 @@ package clusterbackups
 
 import (
 	"context"
-	"crypto/sha256"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -13,6 +12,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/skein-dev/skein/agent/api/backend"
+	"github.com/skein-dev/skein/agent/api/backupdestinations"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/cluster"
 	"github.com/skein-dev/skein/agent/object/schedule"
@@ -20,12 +20,11 @@ import (
 	"github.com/skein-dev/skein/consensus/state"
 	"github.com/skein-dev/skein/internal/backup/clusterbackup"
 	"github.com/skein-dev/skein/internal/backup/exclude"
-	"github.com/skein-dev/skein/internal/backup/s3bucket"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
 const (
-	probeTimeout   = 30 * time.Second // for checking the bucket when a schedule is stored
+	probeTimeout   = 30 * time.Second // for checking the destination when a schedule is stored
 	maxKeepSeconds = 100 * 365 * 24 * 60 * 60
 )
 
@@ -39,29 +38,11 @@ type scheduleKeys struct {
 	Fingerprint  []byte            `json:"fingerprint,omitempty"` // see clusterbackup.Incremental
 
 	AddressingStyle string `json:"addressingStyle,omitempty"` // see s3bucket.Config
+
+	backupdestinations.Keys
 }
 
-func sealPurpose(name string) string { return "backupschedule\x00" + name }
-
-// scheduleName returns a name that is the same for all schedules that would write the same backups
-// to the same place.
-func scheduleName(spec *cluster.BackupScheduleSpec) string {
-	sum := sha256.Sum256([]byte(spec.Endpoint + "\x00" + spec.Destination + "\x00" + spec.Namespace))
-	if spec.Namespace == "" {
-		return fmt.Sprintf("cluster-%x", sum[:4])
-	}
-	return fmt.Sprintf("%s-%x", spec.Namespace, sum[:4])
-}
-
-func (s *Server) openBucket(spec *cluster.BackupScheduleSpec, keys *scheduleKeys) (*clusterbackup.Bucket, error) {
-	return clusterbackup.OpenBucket(spec.Destination, s3bucket.Config{
-		Endpoint: spec.Endpoint, Region: spec.Region, Transport: s.transport, AddressingStyle: keys.AddressingStyle,
-		AccessKey: keys.AccessKey, SecretKey: keys.SecretKey, SessionToken: keys.SessionToken, CABundle: keys.CABundle,
-		Retrying: func(err error, wait time.Duration) {
-			s.Log.Warn("retrying a request to a backup bucket", "wait", wait, "err", err)
-		},
-	})
-}
+func sealPurpose(name string) string { return cluster.BackupKeysPurpose(name) }
 
 // PutBackupSchedule implements ClusterBackupService.
 func (h *handler) PutBackupSchedule(ctx context.Context, req *skeinv1.PutBackupScheduleRequest) (*skeinv1.PutBackupScheduleResponse, error) {
@@ -113,7 +94,7 @@ func (h *handler) PutBackupSchedule(ctx context.Context, req *skeinv1.PutBackupS
 	return out, nil
 }
 
-// newSchedule validates a request and checks that this node can list the bucket. The returned
+// newSchedule validates a request and checks that this node can use the destination. The returned
 // schedule has a new UID and no status, so that a backup with the new settings is due at once.
 func (s *Server) newSchedule(ctx context.Context, req *skeinv1.PutBackupScheduleRequest) (*cluster.BackupSchedule, error) {
 	if s.Cfg.Sealer == nil {
@@ -160,17 +141,10 @@ func (s *Server) newSchedule(ctx context.Context, req *skeinv1.PutBackupSchedule
 	}
 	spec.CheckPacks = spec.Incremental
 	spec.PassphraseFile = usablePath(req.GetPassphraseFile())
-	bucket, err := s.openBucket(&spec, keys)
+	name, err := s.checkDestination(ctx, &spec, keys, req.GetTarget())
 	if err != nil {
-		return nil, backend.BadRequest("%v", err)
+		return nil, err
 	}
-	spec.Destination = bucket.String()
-	probe, cancel := context.WithTimeout(ctx, probeTimeout)
-	defer cancel()
-	if _, err := bucket.List(probe); err != nil {
-		return nil, refuse(bucketHint(err), "node %s cannot use the bucket: %v; nothing was changed", s.Cfg.Name, err)
-	}
-	name := scheduleName(&spec)
 	plain, err := json.Marshal(keys)
 	if err != nil {
 		return nil, err
@@ -180,13 +154,6 @@ func (s *Server) newSchedule(ctx context.Context, req *skeinv1.PutBackupSchedule
 	}
 	meta := metav1.ObjectMeta{Name: name, UID: types.UID(s.Cfg.UID()), CreationTimestamp: metav1.NewTime(now).Rfc3339Copy()}
 	return &cluster.BackupSchedule{ObjectMeta: meta, Spec: spec}, nil
-}
-
-func bucketHint(err error) string {
-	if failed := (*s3bucket.Error)(nil); errors.As(err, &failed) {
-		return failed.Remedy()
-	}
-	return ""
 }
 
 func unixOrZero(t metav1.Time) int64 {
@@ -208,6 +175,8 @@ func (s *Server) scheduleInfo(b *cluster.BackupSchedule) *skeinv1.BackupSchedule
 		PacksCheckedUnix: unixOrZero(b.Status.Check.Finished), CheckError: b.Status.Check.Error, DamagedBackups: int64(b.Status.Damaged),
 		CheckPercent: new(int32(b.Spec.CheckedPercent())), Exclude: b.Spec.Exclude, MissingPaths: gaps.MissingPaths,
 	}
+	info.Target = s.describeTarget(b)
+	info.Notes = append(info.Notes, b.Status.DiskNotes(now)...)
 	if gaps.Incomplete() && b.Status.Error == "" {
 		info.Incomplete = true
 		info.Error = fmt.Sprintf("backup %s lacks %s: %s", b.Status.LastBackup, gaps.DescribeMissing(), gaps.Reason)
@@ -251,31 +220,18 @@ func (h *handler) DeleteBackupSchedule(ctx context.Context, req *skeinv1.DeleteB
 	return &skeinv1.DeleteBackupScheduleResponse{}, nil
 }
 
-func (s *Server) openSchedule(b *cluster.BackupSchedule) (*clusterbackup.Bucket, *scheduleKeys, error) {
-	var keys scheduleKeys
-	plain, err := s.Cfg.Sealer.Unseal(b.Spec.SealedKeys, sealPurpose(b.Name))
-	if err == nil {
-		err = json.Unmarshal(plain, &keys)
-	}
-	if err != nil {
-		return nil, nil, fmt.Errorf("decrypt the schedule's keys: %w", err)
-	}
-	bucket, err := s.openBucket(&b.Spec, &keys)
-	return bucket, &keys, err
-}
-
 func (s *Server) incremental(keys *scheduleKeys) (*clusterbackup.Incremental, error) {
 	secret, err := s.backupSecret()
 	newKey := func() (clusterbackup.Key, error) { return keys.Backup, nil }
 	return &clusterbackup.Incremental{Secret: secret, Fingerprint: keys.Fingerprint, NewKey: newKey}, err
 }
 
-// startsFreshSet reports whether a schedule cannot use the packs in its bucket. It ignores errors,
+// startsFreshSet reports whether a schedule cannot use the packs in its destination. It ignores errors,
 // because the first backup reports them.
 func (s *Server) startsFreshSet(ctx context.Context, b *cluster.BackupSchedule) bool {
 	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()
-	bucket, keys, err := s.openSchedule(b)
+	dest, keys, err := s.openSchedule(b)
 	if err != nil {
 		return false
 	}
@@ -283,6 +239,6 @@ func (s *Server) startsFreshSet(ctx context.Context, b *cluster.BackupSchedule) 
 	if err != nil {
 		return false
 	}
-	fresh, _ := clusterbackup.StartsFreshSet(ctx, bucket, inc)
+	fresh, _ := clusterbackup.StartsFreshSet(ctx, dest, inc)
 	return fresh
 }

@@ -141,9 +141,9 @@ func shortPeriodNotices(p period) []string {
 func (s *Server) countExpiring(ctx context.Context, b *cluster.BackupSchedule) (expiring, stored int, _ error) {
 	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()
-	bucket, _, err := s.openSchedule(b)
+	dest, _, err := s.openSchedule(b)
 	if err != nil {
 		return 0, 0, err
 	}
-	return clusterbackup.CountExpiring(ctx, bucket, s.ownerOf(b), retentionOf(&b.Spec), s.Cfg.Now())
+	return clusterbackup.CountExpiring(ctx, dest, s.ownerOf(b), retentionOf(&b.Spec), s.Cfg.Now())
 }

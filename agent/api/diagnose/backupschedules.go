@@ -3,6 +3,7 @@ package diagnose
 import (
 	"context"
 	"fmt"
+	"slices"
 	"time"
 
 	"k8s.io/apimachinery/pkg/util/duration"
@@ -67,7 +68,7 @@ func backupScheduleProblems(b *cluster.BackupSchedule, now time.Time, isAdmin bo
 
 func backupScheduleNotes(b *cluster.BackupSchedule, now time.Time) []string {
 	if b.Status.LastBackup == "" {
-		return nil
+		return b.Status.DiskNotes(now)
 	}
 	ago := func(t time.Time) string { return duration.HumanDuration(max(0, now.Sub(t))) + " ago" }
 
@@ -84,5 +85,5 @@ func backupScheduleNotes(b *cluster.BackupSchedule, now time.Time) []string {
 	default:
 		checks += "; the packs were last checked " + ago(checked)
 	}
-	return append(b.Status.Gaps.Notes(), checks)
+	return slices.Concat(b.Status.DiskNotes(now), b.Status.Gaps.Notes(), []string{checks})
 }

@@ -2,6 +2,7 @@ package backupschedule
 
 import (
 	"context"
+	"errors"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
@@ -12,6 +13,7 @@ import (
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/cluster"
 	"github.com/skein-dev/skein/consensus/state"
+	"github.com/skein-dev/skein/internal/backup/clusterbackup"
 )
 
 const (
@@ -21,7 +23,9 @@ const (
 	checkRetry       = 15 * time.Minute
 
 	// verificationPoll is the interval of the one request that finds a new verification.
-	verificationPoll    = 5 * time.Minute
+	verificationPoll = 5 * time.Minute
+	// sftpPoll replaces it for an SFTP server, where each poll is a login that may wake the disks.
+	sftpPoll            = time.Hour
 	verificationTimeout = 30 * time.Second
 )
 
@@ -47,7 +51,7 @@ func (c *checker) sync(ctx context.Context, key state.Key) time.Duration {
 	defer cancel()
 
 	if !time.Now().Before(c.nextPoll[b.UID]) {
-		c.nextPoll[b.UID] = time.Now().Add(verificationPoll)
+		c.nextPoll[b.UID] = time.Now().Add(pollInterval(b))
 		if err := c.pollVerification(ctx, b); err != nil && ctx.Err() == nil {
 			c.Log.Debug("cannot read the last verification of a backup", "schedule", b.Name, "err", err)
 		}
@@ -62,6 +66,13 @@ func (c *checker) sync(ctx context.Context, key state.Key) time.Duration {
 		c.Log.Warn("cannot check the packs of backups", "schedule", b.Name, "err", err)
 	}
 	return 0
+}
+
+func pollInterval(b *cluster.BackupSchedule) time.Duration {
+	if cluster.IsSFTP(b.Spec.Destination) {
+		return sftpPoll
+	}
+	return verificationPoll
 }
 
 func (c *checker) pollVerification(ctx context.Context, b *cluster.BackupSchedule) error {
@@ -82,6 +93,15 @@ func (c *checker) pollVerification(ctx context.Context, b *cluster.BackupSchedul
 func (c *checker) checkPacks(ctx context.Context, b *cluster.BackupSchedule) error {
 	stepCtx, cancel := context.WithTimeout(ctx, checkStepTimeout)
 	defer cancel()
+
+	// The check waits for a missing disk, which the next backup reports. It records other errors itself.
+	if err := c.useDisk(stepCtx, b); errors.Is(err, clusterbackup.ErrUnmarked) {
+		return err
+	}
+	if now := c.Now(); now.Before(b.CheckDue(now)) { // another disk has arrived
+		return nil
+	}
+
 	percent := b.Spec.CheckedPercent()
 	step, failure := c.runner.CheckPacks(stepCtx, b, b.Status.Check.Cursor, checkStep)
 	if ctx.Err() != nil {
@@ -90,6 +110,10 @@ func (c *checker) checkPacks(ctx context.Context, b *cluster.BackupSchedule) err
 
 	now := controller.Stamp(c.Now())
 	err := c.setStatus(ctx, b, func(status *cluster.BackupScheduleStatus) {
+		if status.Disk.ID != b.Status.Disk.ID {
+			return
+		}
+
 		status.Check.Cursor = step.Cursor
 		if failure != nil {
 			status.Check.Error = failure.Error()

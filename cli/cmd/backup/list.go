@@ -26,8 +26,9 @@ func backupOutputFlags() []cli.Flag {
 
 func backupListCommand(s *cmdutil.Session) *cli.Command {
 	return &cli.Command{
-		Name: "ls", Aliases: []string{"list"}, ArgsUsage: "DIRECTORY|s3://BUCKET/PREFIX", Usage: "list cluster backups, newest first",
+		Name: "ls", Aliases: []string{"list"}, ArgsUsage: "DESTINATION", Usage: "list cluster backups, newest first",
 		UsageText: `skein backup ls backups/
+skein backup ls sftp://ana@nas/backups
 skein backup ls s3://bucket/skein -o json`,
 		Description: "Works without a cluster or the encryption key. Interrupted backups, and those with missing " +
 			"or truncated files, appear only as warnings. NOTES marks a backup that lacks volumes or " +

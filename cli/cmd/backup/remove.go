@@ -15,9 +15,9 @@ import (
 
 func backupRemoveCommand(s *cmdutil.Session) *cli.Command {
 	return &cli.Command{
-		Name: "rm", ArgsUsage: "DIRECTORY/ID|s3://BUCKET/PREFIX/ID", Usage: "delete a cluster backup",
+		Name: "rm", ArgsUsage: "DESTINATION/ID", Usage: "delete a cluster backup",
 		UsageText: "skein backup rm backups/2026-12-20T030000Z-5f3a9c",
-		Description: "Also deletes the data that no other incremental backup needs. Works without a cluster " +
+		Description: "Also deletes the data that no other backup needs. Works without a cluster " +
 			"or the encryption key. If a cluster is selected, its volumes then show the newest backup that remains in this destination.",
 		Flags:  []cli.Flag{&cli.BoolFlag{Name: "force", Usage: "delete the backup even if it is the only intact one, or appears to be running"}},
 		Action: s.Action(removeClusterBackup),

@@ -2,6 +2,7 @@ package backup
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"path"
 	"strings"
@@ -121,12 +122,18 @@ func keepCell(b *skeinv1.BackupScheduleInfo) string {
 // recordVerification reports to a backup's schedule that the backup was fully verified. A failure
 // is only a note, because verifying needs no write access.
 func recordVerification(ctx context.Context, s *cmdutil.Session, location *backupLocation, r *clusterbackup.Record) {
-	if r.Schedule == "" || !isBucket(location.name) { // a directory is a copy, which no schedule reads
+	if r.Schedule == "" {
 		return
 	}
 	ctx, cancel := context.WithTimeout(ctx, 30*time.Second)
 	defer cancel()
+	if !isBucket(location.name) {
+		if _, err := clusterbackup.MarkID(ctx, location); errors.Is(err, clusterbackup.ErrUnmarked) {
+			return // a copy, which no schedule reads
+		}
+	}
+
 	if err := clusterbackup.RecordVerification(ctx, location, r, s.Now()); err != nil {
-		fmt.Fprintf(s.Stderr, "note: \"skein status\" will not show this verification, because it cannot be recorded in the bucket: %s\n", textutil.Sanitize(err.Error()))
+		fmt.Fprintf(s.Stderr, "note: \"skein status\" will not show this verification, because it cannot be recorded in the destination: %s\n", textutil.Sanitize(err.Error()))
 	}
 }

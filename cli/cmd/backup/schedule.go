@@ -13,6 +13,7 @@ import (
 	"github.com/skein-dev/skein/cli/internal/cmdutil"
 	"github.com/skein-dev/skein/cli/internal/textutil"
 	"github.com/skein-dev/skein/internal/backup/clusterbackup"
+	"github.com/skein-dev/skein/internal/backup/s3bucket"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
@@ -21,8 +22,8 @@ func backupSchedulesCommand(s *cmdutil.Session) *cli.Command {
 		Name: "schedules", Usage: "list backup schedules and their latest results",
 		UsageText: "skein backup schedules",
 		Description: "Requires the admin role. VERIFIED is the time since \"skein backup verify\" last decrypted " +
-			"and checked one of the schedule's backups. CHECKED is the time since the weekly check of an " +
-			"incremental schedule's checksums. A schedule of release 0.4.0 gets that check when you " +
+			"and checked one of the schedule's backups. CHECKED is the time since the weekly check of the " +
+			"checksums. A schedule of release 0.4.0 gets that check when you " +
 			"create it again.",
 		Flags:  backupOutputFlags(),
 		Action: s.Action(listBackupSchedules),
@@ -31,8 +32,8 @@ func backupSchedulesCommand(s *cmdutil.Session) *cli.Command {
 
 func backupUnscheduleCommand(s *cmdutil.Session) *cli.Command {
 	return &cli.Command{
-		Name: "unschedule", ArgsUsage: "NAME|s3://BUCKET/PREFIX", Usage: "remove a backup schedule, keeping its backups",
-		UsageText: `skein backup unschedule s3://bucket/skein
+		Name: "unschedule", ArgsUsage: "NAME|DESTINATION", Usage: "remove a backup schedule, keeping its backups",
+		UsageText: `skein backup unschedule /mnt/usb/skein
 skein backup unschedule s3://bucket/skein -n shop  a namespace's schedule`,
 		Description: "Requires the admin role.",
 		Action:      s.Action(deleteBackupSchedule),
@@ -42,27 +43,32 @@ skein backup unschedule s3://bucket/skein -n shop  a namespace's schedule`,
 // scheduleFlags returns the flags of "backup create" that configure a schedule and its destination.
 func scheduleFlags() []cli.Flag {
 	return []cli.Flag{
-		&cli.StringFlag{Name: "schedule", Usage: "back up to the bucket on a `CRON` schedule, in UTC unless it starts with TZ=ZONE"},
+		&cli.StringFlag{Name: "schedule", Usage: "have the cluster back up on a `CRON` schedule, in UTC unless it starts with TZ=ZONE"},
 		&cli.StringFlag{Name: "keep", Value: "30d", Usage: "with --schedule, keep every scheduled backup for `DURATION`"},
 		&cli.StringFlag{Name: "keep-hourly", Usage: "with --schedule, also keep the first backup of each hour for `DURATION`"},
 		&cli.StringFlag{Name: "keep-daily", Usage: "with --schedule, also keep the first backup of each day for `DURATION`"},
 		&cli.StringFlag{Name: "keep-monthly", Usage: "with --schedule, also keep the first backup of each month for `DURATION`"},
 		&cli.IntFlag{Name: "keep-min", Value: clusterbackup.DefaultMinBackups, Usage: "with --schedule, keep the newest `N` complete backups at any age"},
 		&cli.IntFlag{Name: "check-percent", Usage: "with --schedule, download and check `N` percent of the data each week; 0 disables the check (default: 10)"},
+		&cli.StringFlag{Name: "node", Usage: "with --schedule, the `NODE` that has the directory (default: this computer, or the only node)"},
+		&cli.StringFlag{Name: "host-key", Usage: "with --schedule, accept only the SFTP server whose key has `FINGERPRINT`, even if the key has changed"},
+		&cli.BoolFlag{Name: "new-destination", Usage: "use a directory that had backups and now has none, such as that of a new disk"},
 	}
 }
 
 func scheduleClusterBackup(s *cmdutil.Session, c *cli.Context, location *backupLocation) error {
-	if !isBucket(location.name) {
-		return clierr.Usage("for a directory, run \"skein backup create --incremental\" from cron or a systemd timer", "--schedule requires a bucket: s3://BUCKET/PREFIX")
+	if err := location.checkDestinationFlags(c); err != nil {
+		return err
 	}
 	keep, err := cmdutil.ParseDuration("--keep", c.String("keep"))
 	if err != nil {
 		return err
 	}
-	bucket, err := bucketConfig()
-	if err != nil {
-		return err
+	var bucket s3bucket.Config
+	if isBucket(location.name) {
+		if bucket, err = bucketConfig(); err != nil {
+			return err
+		}
 	}
 	keys, err := readBackupKeys(c)
 	if err != nil {
@@ -76,7 +82,7 @@ func scheduleClusterBackup(s *cmdutil.Session, c *cli.Context, location *backupL
 	if err != nil {
 		return err
 	}
-	old := replacedSchedule(existing.GetSchedules(), location.name, backupNamespace(s, c))
+	old := replacedSchedule(existing.GetSchedules(), canonicalName(location.name), backupNamespace(s, c))
 	if old != nil && !c.IsSet("keep") {
 		keep = time.Duration(old.GetKeepSeconds()) * time.Second
 	}
@@ -94,7 +100,7 @@ func scheduleClusterBackup(s *cmdutil.Session, c *cli.Context, location *backupL
 		return err
 	}
 	req := &skeinv1.PutBackupScheduleRequest{
-		Destination: location.name, Namespace: backupNamespace(s, c), Schedule: c.String("schedule"), KeepSeconds: int64(keep / time.Second),
+		Destination: canonicalName(location.name), Namespace: backupNamespace(s, c), Schedule: c.String("schedule"), KeepSeconds: int64(keep / time.Second),
 		Endpoint: bucket.Endpoint, Region: bucket.Region, AccessKey: bucket.AccessKey, SecretKey: bucket.SecretKey, SessionToken: bucket.SessionToken,
 		CaBundle: bucket.CABundle, AddressingStyle: bucket.AddressingStyle,
 		Recipient: key.Recipient, EncryptedKey: key.Encrypted, KeyFingerprint: inc.Fingerprint, KeepChosen: new(c.IsSet("keep")),
@@ -107,6 +113,12 @@ func scheduleClusterBackup(s *cmdutil.Session, c *cli.Context, location *backupL
 		req.Retention = retention
 		req.KeepSeconds = 0 // see PutBackupScheduleRequest.Retention
 	}
+	if !isBucket(location.name) {
+		if req.Target, err = location.prepareSchedule(s, c); err != nil {
+			return err
+		}
+	}
+
 	out, err := cluster.PutBackupSchedule(c.Context, req)
 	if err != nil {
 		return err
@@ -121,7 +133,11 @@ func scheduleClusterBackup(s *cmdutil.Session, c *cli.Context, location *backupL
 		action = "replaced"
 	}
 	printHostPaths(s, c, cluster, info)
-	fmt.Fprintf(s.Text(), "backup schedule %s %s: %s to %s\n", textutil.Sanitize(info.GetName()), action, backupScope(info.GetNamespace()), textutil.Sanitize(info.GetDestination()))
+	fmt.Fprintf(s.Text(), "backup schedule %s %s: %s to %s\n", textutil.Sanitize(info.GetName()), action, backupScope(info.GetNamespace()),
+		textutil.Sanitize(describeDestination(info.GetDestination(), info.GetTarget())))
+	if key := info.GetTarget().GetHostKey(); key != "" {
+		fmt.Fprintf(s.Stderr, "the schedule accepts only the host key %s\n", textutil.Sanitize(key))
+	}
 	fmt.Fprintln(s.Stderr, s.Qualify("the first backup starts now; run \"skein backup schedules\" to see the result"))
 	return nil
 }
@@ -129,6 +145,7 @@ func scheduleClusterBackup(s *cmdutil.Session, c *cli.Context, location *backupL
 type listedSchedule struct {
 	Name        string    `json:"name"`
 	Destination string    `json:"destination"`
+	Node        string    `json:"node,omitempty"`
 	Namespace   string    `json:"namespace,omitempty"`
 	Schedule    string    `json:"schedule"`
 	KeepSeconds int64     `json:"keepSeconds"`
@@ -138,6 +155,9 @@ type listedSchedule struct {
 	LastSuccess time.Time `json:"lastSuccess,omitzero"`
 	Next        time.Time `json:"next,omitzero"`
 	Error       string    `json:"error,omitempty"`
+
+	HostKey       string `json:"hostKey,omitempty"`
+	AuthorizedKey string `json:"authorizedKey,omitempty"`
 
 	KeepHourlySeconds  int64 `json:"keepHourlySeconds,omitempty"`
 	KeepDailySeconds   int64 `json:"keepDailySeconds,omitempty"`
@@ -197,7 +217,7 @@ func listBackupSchedules(s *cmdutil.Session, c *cli.Context) error {
 		items = append(items, listedSchedule{
 			Name: b.GetName(), Destination: b.GetDestination(), Namespace: b.GetNamespace(), Schedule: b.GetSchedule(), KeepSeconds: b.GetKeepSeconds(),
 			Status: scheduleStatus(b), LastBackup: b.GetLastBackup(), LastSuccess: unix(b.GetLastSuccessUnix()), Next: unix(b.GetNextUnix()), Error: b.GetError(),
-			Incremental: b.GetIncremental(),
+			Incremental: b.GetIncremental(), Node: b.GetTarget().GetNode(), HostKey: b.GetTarget().GetHostKey(), AuthorizedKey: b.GetTarget().GetAuthorizedKey(),
 
 			KeepHourlySeconds: r.GetHourlySeconds(), KeepDailySeconds: r.GetDailySeconds(), KeepMonthlySeconds: r.GetMonthlySeconds(), KeepMin: r.GetMinCount(),
 			Missing: b.GetMissingClaims(), MissingImages: b.GetMissingImages(), Unfrozen: b.GetUnfrozenClaims(), HostPaths: b.GetHostPaths(),
@@ -206,7 +226,7 @@ func listBackupSchedules(s *cmdutil.Session, c *cli.Context) error {
 			CheckPercent: b.CheckPercent,
 		})
 		rows = append(rows, []string{
-			textutil.Sanitize(b.GetName()), textutil.Sanitize(b.GetDestination()), namespaceCell(b.GetNamespace()), textutil.Sanitize(b.GetSchedule()),
+			textutil.Sanitize(b.GetName()), destinationCell(b), namespaceCell(b.GetNamespace()), textutil.Sanitize(b.GetSchedule()),
 			keepCell(b), textutil.OrNone(textutil.Sanitize(b.GetLastBackup())), scheduleStatus(b), since(b.GetVerifiedUnix()), since(b.GetPacksCheckedUnix()),
 		})
 
@@ -217,6 +237,13 @@ func listBackupSchedules(s *cmdutil.Session, c *cli.Context) error {
 	}
 	columns := []string{"NAME", "DESTINATION", "NAMESPACE", "SCHEDULE", "KEEP", "LAST BACKUP", "STATUS", "VERIFIED", "CHECKED"}
 	return printBackupList(s, c, items, columns, rows, "no backup schedules")
+}
+
+func destinationCell(b *skeinv1.BackupScheduleInfo) string {
+	if node := b.GetTarget().GetNode(); node != "" {
+		return textutil.Sanitize(node + ":" + b.GetDestination())
+	}
+	return textutil.Sanitize(b.GetDestination())
 }
 
 func scheduleWarnings(b *skeinv1.BackupScheduleInfo) (warnings []string) {
@@ -230,7 +257,7 @@ func scheduleWarnings(b *skeinv1.BackupScheduleInfo) (warnings []string) {
 		warnings = append(warnings, fmt.Sprintf(
 			"schedule %s has %s; new backups store the damaged data again. List the damage with \"skein backup ls %s\"; "+
 				"it is reported until those backups expire or you delete them",
-			b.GetName(), pluralize(int(n), "damaged backup"), b.GetDestination()))
+			b.GetName(), pluralize(int(n), "damaged backup"), textutil.ShellQuote(b.GetDestination())))
 	}
 	if b.GetCheckError() != "" {
 		warnings = append(warnings, fmt.Sprintf("the packs of schedule %s cannot be checked: %s", b.GetName(), b.GetCheckError()))
@@ -270,10 +297,10 @@ func deleteBackupSchedule(s *cmdutil.Session, c *cli.Context) error {
 		return err
 	}
 	name := c.Args().First()
-	if isBucket(name) {
+	if strings.Contains(name, "/") {
 		namespace := backupNamespace(s, c)
 		schedules = slices.DeleteFunc(schedules, func(b *skeinv1.BackupScheduleInfo) bool {
-			return b.GetDestination() != strings.TrimRight(name, "/") || b.GetNamespace() != namespace
+			return b.GetDestination() != canonicalName(name) || b.GetNamespace() != namespace
 		})
 		if len(schedules) != 1 {
 			return clierr.Failed("specify the schedule by name; run \"skein backup schedules\" to list the names", "%d schedules back up %s to %s", len(schedules), backupScope(namespace), name)
@@ -283,6 +310,6 @@ func deleteBackupSchedule(s *cmdutil.Session, c *cli.Context) error {
 	if _, err := cluster.DeleteBackupSchedule(c.Context, &skeinv1.DeleteBackupScheduleRequest{Name: name}); err != nil {
 		return err
 	}
-	fmt.Fprintf(s.Text(), "backup schedule %s removed; its backups stay in the bucket\n", textutil.Sanitize(name))
+	fmt.Fprintf(s.Text(), "backup schedule %s removed; its backups stay in the destination\n", textutil.Sanitize(name))
 	return nil
 }

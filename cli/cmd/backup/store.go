@@ -23,7 +23,7 @@ import (
 	"github.com/skein-dev/skein/internal/backup/s3bucket"
 )
 
-// backupLocation is a directory or bucket that holds cluster backups.
+// backupLocation is a directory, an SFTP server or a bucket that holds cluster backups.
 type backupLocation struct {
 	clusterbackup.Store
 	name string
@@ -32,8 +32,13 @@ type backupLocation struct {
 	recordsOnly bool
 }
 
-// prepare makes the location ready for a backup that a user creates.
-func (location *backupLocation) prepare(*cmdutil.Session, *cli.Context) error { return nil }
+// ParallelUploads implements clusterbackup.DistantStore.
+func (location *backupLocation) ParallelUploads() int {
+	if distant, ok := location.Store.(clusterbackup.DistantStore); ok {
+		return distant.ParallelUploads()
+	}
+	return 1
+}
 
 // listCommand returns the command that lists the backups.
 func (location *backupLocation) listCommand() string {
@@ -49,7 +54,7 @@ var remotePath = regexp.MustCompile(`^([\w.-]+@)?[\w.-]{2,}:`)
 // checkLocalDirectory rejects a name that looks like a remote location but would be treated as a
 // local path.
 func checkLocalDirectory(name string) error {
-	const invalidLocation = "%q is neither a directory nor s3://BUCKET/PREFIX"
+	const invalidLocation = "%q is not a directory, sftp://USER@HOST/PATH or s3://BUCKET/PREFIX"
 	info, err := os.Stat(name)
 	switch {
 	case name == "-" || strings.Contains(name, "://"):
@@ -91,7 +96,7 @@ func openBackupLocation(s *cmdutil.Session, c *cli.Context) (*backupLocation, er
 	}
 	switch {
 	case c.Args().First() == "":
-		return nil, clierr.MissingArg(c, "a directory or s3://BUCKET/PREFIX")
+		return nil, clierr.MissingArg(c, "a directory, sftp://USER@HOST/PATH or s3://BUCKET/PREFIX")
 	case c.NArg() > 1:
 		return nil, clierr.UnexpectedArg(c, c.Args().Get(1))
 	}
@@ -100,6 +105,11 @@ func openBackupLocation(s *cmdutil.Session, c *cli.Context) (*backupLocation, er
 	if i := strings.LastIndexByte(trimmed, '/'); clusterbackup.IsID(trimmed[i+1:]) {
 		location.name = cmp.Or(trimmed[:i+1], ".")
 		location.id = trimmed[i+1:]
+	}
+	if isSFTP(location.name) {
+		var err error
+		location.Store, err = openSFTP(s, c, location.name)
+		return location, err
 	}
 	if !isBucket(location.name) {
 		location.Store = clusterbackup.Dir(location.name)
@@ -147,6 +157,10 @@ func (location *backupLocation) explain(err error) error {
 		return clierr.Failed("use the passphrase that the backup was created with, or the age secret key for one of its recipients", "%v", err)
 	case errors.As(err, &damaged), errors.Is(err, clusterbackup.ErrUnfinished):
 		return clierr.Failed(fmt.Sprintf("run \"%s\" to list the other backups, then choose one with --from ID", location.listCommand()), "%v", err)
+	case errors.Is(err, clusterbackup.ErrUnmarked), errors.Is(err, clusterbackup.ErrOtherDisk):
+		return clierr.Failed("mount the disk and try again", "%v", err)
+	case errors.Is(err, clusterbackup.ErrFull):
+		return clierr.Failed(`free some space, for example with "skein backup rm", or use a larger disk`, "%v", err)
 	case errors.As(err, &bucket):
 		return clierr.Failed(bucket.Remedy(), "%v", err)
 	}

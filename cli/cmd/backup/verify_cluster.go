@@ -17,7 +17,7 @@ import (
 // isBackupLocation reports whether name is a location of cluster backups rather than a claim or a
 // file. A directory qualifies if it contains backups or if its name is not a valid claim name.
 func isBackupLocation(c *cli.Context, name string) bool {
-	if isBucket(name) {
+	if isBucket(name) || isSFTP(name) {
 		return true
 	}
 	if info, err := os.Stat(name); err != nil || !info.IsDir() {

@@ -2,19 +2,21 @@ package clusterbackup
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"crypto/sha256"
 	"errors"
 	"fmt"
 	"io"
 	"io/fs"
+	"slices"
 
 	"filippo.io/age"
 
 	"github.com/skein-dev/skein/internal/backup/blocks"
 )
 
-// A packWriter stores the blocks of one backup. It uploads a pack while it fills the next.
+// A packWriter stores the blocks of one backup. It uploads packs while it fills the next.
 type packWriter struct {
 	store     Store
 	id        string // of the backup
@@ -29,9 +31,14 @@ type packWriter struct {
 	builder packBuilder // becomes the next element of packs
 	added   int64       // the size of the packs that were written
 
-	sealed   bytes.Buffer // the pack that is being uploaded
-	uploaded chan error   // nil if there is no upload
-	err      error        // the first error of an upload
+	sealed  bytes.Buffer // for the next upload
+	uploads []packUpload // running, the oldest first
+	err     error        // the first error of an upload
+}
+
+type packUpload struct {
+	sealed bytes.Buffer
+	done   chan error
 }
 
 // A location is the position of a block in a decompressed pack.
@@ -104,7 +111,7 @@ func (w *packWriter) written() int64 {
 }
 
 func (w *packWriter) startUpload(ctx context.Context) error {
-	if w.wait() != nil || w.builder.count == 0 {
+	if w.waitUntil(w.parallelUploads()-1) != nil || w.builder.count == 0 {
 		return w.err
 	}
 	data := w.builder.size
@@ -117,10 +124,19 @@ func (w *packWriter) startUpload(ctx context.Context) error {
 	p := packState{name: packName(sum[:]), size: int64(w.sealed.Len()), data: data}
 	w.packs = append(w.packs, p)
 	w.added = w.added + p.size + int64(len(index)+w.set.aead.Overhead())
-	uploaded := make(chan error, 1)
-	go func() { uploaded <- w.upload(ctx, p.name, w.sealed.Bytes(), index) }()
-	w.uploaded = uploaded
+
+	u := packUpload{sealed: w.sealed, done: make(chan error, 1)}
+	w.sealed = bytes.Buffer{}
+	w.uploads = append(w.uploads, u)
+	go func() { u.done <- w.upload(ctx, p.name, u.sealed.Bytes(), index) }()
 	return nil
+}
+
+func (w *packWriter) parallelUploads() int {
+	if distant, ok := w.store.(DistantStore); ok {
+		return distant.ParallelUploads()
+	}
+	return 1
 }
 
 // upload stores a pack and reads it back. The index then makes it available to other backups.
@@ -138,11 +154,15 @@ func (w *packWriter) upload(ctx context.Context, name string, pack, index []byte
 	return w.set.putSealed(ctx, w.store, packPath(w.set.name, name+indexSuffix), index)
 }
 
-// wait waits for the running upload.
-func (w *packWriter) wait() error {
-	if w.uploaded != nil {
-		w.err = <-w.uploaded
-		w.uploaded = nil
+// wait waits for all uploads.
+func (w *packWriter) wait() error { return w.waitUntil(0) }
+
+// waitUntil waits until at most n uploads are running. It keeps the buffer of a finished one.
+func (w *packWriter) waitUntil(n int) error {
+	for len(w.uploads) > n {
+		w.err = cmp.Or(w.err, <-w.uploads[0].done)
+		w.sealed = w.uploads[0].sealed
+		w.uploads = slices.Delete(w.uploads, 0, 1)
 	}
 	return w.err
 }

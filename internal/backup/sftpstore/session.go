@@ -32,7 +32,8 @@ type session struct {
 	conn   io.ReadWriteCloser
 
 	closed   atomic.Bool
-	received atomic.Uint64 // counts the reads from conn
+	failure  atomic.Pointer[error] // the first error of conn
+	received atomic.Uint64         // counts the reads from conn
 
 	mu      sync.Mutex
 	running int         // operations
@@ -49,6 +50,9 @@ func newSession(ctx context.Context, conn io.ReadWriteCloser, maxIdle time.Durat
 	})
 	if err != nil {
 		s.Close()
+		if failure := s.failure.Load(); failure != nil && !errors.Is(*failure, io.EOF) {
+			return nil, *failure // a Dialer may finish its login in the first Read
+		}
 		return nil, fmt.Errorf("start SFTP: %w", err)
 	}
 	return s, nil
@@ -59,8 +63,7 @@ func (s *session) Read(b []byte) (int, error) {
 	n, err := s.conn.Read(b)
 	s.received.Add(1)
 	if err != nil {
-		s.Close()
-		return n, ErrConnectionLost
+		return n, s.fail(err)
 	}
 	return n, nil
 }
@@ -69,10 +72,17 @@ func (s *session) Read(b []byte) (int, error) {
 func (s *session) Write(b []byte) (int, error) {
 	n, err := s.conn.Write(b)
 	if err != nil {
-		s.Close()
-		return n, ErrConnectionLost
+		return n, s.fail(err)
 	}
 	return n, nil
+}
+
+func (s *session) fail(err error) error {
+	if !s.closed.Load() {
+		s.failure.CompareAndSwap(nil, &err)
+	}
+	s.Close()
+	return ErrConnectionLost
 }
 
 // Close fails all requests.

@@ -22,7 +22,7 @@ const privilegeSeparationUser = "sshd:x:65534:65534::/run/sshd:/usr/sbin/nologin
 
 // Program returns the path of a program that takes the arguments of sshd, and replaces itself with
 // the sshd in PATH. The caller must be root, and must provide the directory /run/sshd.
-func Program(t *testing.T) string {
+func Program(t testing.TB) string {
 	t.Helper()
 	sshd, err := exec.LookPath("sshd")
 	if err != nil {
