@@ -42,10 +42,9 @@ type fingerprint [16]byte
 // A cachedFile describes the content of a file.
 type cachedFile struct {
 	sum    sum
-	sparse bool        // sum is a sparseChecksum
 	read   bool        // this backup has read the file; not stored
 	inode  uint64      // not stored
-	ids    []blocks.ID // as in storedFile; nil unless the archive consists of blocks
+	ids    []blocks.ID // as in storedFile
 	header cachedHeader
 }
 
@@ -152,7 +151,7 @@ func (c *Cache) add(l layout, content *cachedFile) {
 
 // A stored Cache has cacheMagic, the position, the number of files, the files, and the XXH3-128 of all
 // that. Numbers are varints. A file has its fingerprint, its checksum, twice the number of its
-// blocks plus 1 if it is sparse, their IDs, and the size of its header. Unless that is 0, the header's
+// blocks, their IDs, and the size of its header. Unless that is 0, the header's
 // key and ID follow.
 //
 // A change to regularHeader needs a new cacheMagic, or unchanged files keep their old headers.
@@ -176,9 +175,6 @@ func (c *Cache) Write(w io.Writer) error {
 
 	for key, f := range c.files {
 		count := 2 * uint64(len(f.ids))
-		if f.sparse {
-			count++
-		}
 
 		b = append(b[:0], key[:]...)
 		b = append(b, f.sum[:]...)
@@ -272,7 +268,6 @@ func (p *cacheParser) file() *cachedFile {
 	f := &cachedFile{}
 	copy(f.sum[:], p.take(uint64(len(f.sum))))
 	count := p.number()
-	f.sparse = count%2 == 1
 	if count/2 > uint64(len(p.rest))/idSize {
 		p.failed = true
 		return f

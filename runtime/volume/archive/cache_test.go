@@ -16,7 +16,7 @@ import (
 func sampleCache(t testing.TB) (*Cache, []byte) {
 	c := NewCache(changes.Position{Log: "log", Number: 300})
 	c.files[fingerprint{1}] = &cachedFile{sum: sum{2}, ids: []blocks.ID{{3}, {}, {4}}, header: cachedHeader{key: [16]byte{7}, id: blocks.ID{8}, size: 1536}}
-	c.files[fingerprint{5}] = &cachedFile{sum: sum{6}, sparse: true}
+	c.files[fingerprint{5}] = &cachedFile{sum: sum{6}}
 
 	var stored bytes.Buffer
 	if err := c.Write(&stored); err != nil {
