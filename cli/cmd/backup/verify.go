@@ -157,14 +157,13 @@ func (v *verification) send(start *skeinv1.VerifyBackupStart, archives ...io.Rea
 	if err != nil {
 		return nil, err
 	}
-	err = upload.SendArchives(func(m *skeinv1.RestoreVolumeRequest) error {
-		request := &skeinv1.VerifyBackupRequest{Chunk: m.GetChunk(), Next: m.GetNext()}
-		request.Start = start
-		start = nil
-		return stream.Send(request)
-	}, nil, archives)
-	if err != nil {
-		return nil, err
+	if stream.Send(&skeinv1.VerifyBackupRequest{Start: start}) == nil {
+		err := upload.SendArchives(archives, func(chunk []byte, next bool) error {
+			return stream.Send(&skeinv1.VerifyBackupRequest{Chunk: chunk, Next: next})
+		})
+		if err != nil {
+			return nil, clierr.Failed("", "read backup: %v", err)
+		}
 	}
 	return stream.CloseAndReceive()
 }

@@ -186,12 +186,9 @@ func (t *importTransfer) call(ctx context.Context, from io.Reader) (*skeinv1.Res
 		return nil, errUnpacked
 	}
 
-	stream, err := t.cluster.RestoreVolume(ctx)
-	if err != nil {
-		return nil, err
-	}
-	if err := upload.SendArchives(stream.Send, t.start, []io.Reader{archive}); err != nil {
+	out, err := upload.Volume{Cluster: t.cluster, Start: t.start}.FromArchives(ctx, archive)
+	if upload.IsSourceError(err) {
 		return nil, errUnpacked
 	}
-	return stream.CloseAndReceive()
+	return out, err
 }

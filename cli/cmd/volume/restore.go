@@ -82,7 +82,7 @@ func restoreVolume(s *cmdutil.Session, c *cli.Context) error {
 		archives[0] = file.File()
 	}
 	start := &skeinv1.RestoreVolumeStart{
-		Namespace: ns, Claim: c.Args().First(), From: from, Replace: c.Bool("replace"), Node: c.String("node"), Archives: int32(len(archives)),
+		Namespace: ns, Claim: c.Args().First(), From: from, Replace: c.Bool("replace"), Node: c.String("node"),
 		WaitMs: wait.Timeout.Milliseconds(), Group: !c.Bool("only"), NodeIsOff: new(c.Bool("node-is-off")),
 	}
 	if wait.Disabled {
@@ -128,24 +128,22 @@ func confirmedRestore(c *cli.Context) string {
 
 // run performs the restore. size is that of the archives, or 0 if it is unknown.
 func (r *restoreOp) run(ctx context.Context, start *skeinv1.RestoreVolumeStart, archives []io.Reader, size int64) (*skeinv1.RestoreVolumeResponse, error) {
-	stream, err := r.cluster.RestoreVolume(ctx)
-	if err != nil {
-		return nil, err
+	stopProgress := r.showUpload(archives, size)
+	sent := func() {
+		stopProgress()
+		stopProgress = func() {}
+		r.sent = ctx.Err() == nil
+		if start.GetFrom() != "" {
+			stopProgress = r.showDownload(ctx)
+		}
 	}
 
-	erase := r.showUpload(archives, size)
-	err = upload.SendArchives(stream.Send, start, archives)
-	erase()
-	if err != nil {
-		return nil, err
+	out, err := upload.Volume{Cluster: r.cluster, Start: start, Sent: sent}.FromArchives(ctx, archives...)
+	stopProgress()
+	if upload.IsSourceError(err) {
+		return nil, clierr.Failed("", "read backup: %v", err)
 	}
-	r.sent = ctx.Err() == nil
-
-	if start.GetFrom() != "" {
-		stop := r.showDownload(ctx)
-		defer stop()
-	}
-	return stream.CloseAndReceive()
+	return out, err
 }
 
 // printReplaced prints where the previous data of a claim is kept, and how to undo the operation.

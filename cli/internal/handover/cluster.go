@@ -17,6 +17,8 @@ import (
 	"github.com/skein-dev/skein/cli/internal/project/live"
 	"github.com/skein-dev/skein/cli/internal/project/options"
 	"github.com/skein-dev/skein/cli/internal/upload"
+	"github.com/skein-dev/skein/cli/internal/volumearchive"
+	"github.com/skein-dev/skein/cli/internal/volumesource"
 	"github.com/skein-dev/skein/cli/internal/volumeswap"
 	"github.com/skein-dev/skein/internal/docker/dockerproject"
 	"github.com/skein-dev/skein/internal/project/composenet"
@@ -185,23 +187,22 @@ func relevantNotices(saved *skeinv1.SavedVolume) []string {
 
 func (r *remote) ReplaceVolume(ctx context.Context, namespace string, v dockerproject.Volume, progress func(done, total int64)) error {
 	start := &skeinv1.RestoreVolumeStart{
-		Namespace: namespace, Claim: v.Claim, Replace: true, Archives: 1, WaitMs: -1, NodeIsOff: new(false), CurrentData: v.Name == "",
+		Namespace: namespace, Claim: v.Claim, Replace: true, WaitMs: -1, NodeIsOff: new(false), CurrentData: v.Name == "",
 	}
-	return r.cluster.Repeat(ctx, func(ctx context.Context) error {
-		ctx, cancel := context.WithCancel(ctx) // makes the node discard a partial volume
-		defer cancel()
-		stream, err := r.cluster.RestoreVolume(ctx)
-		if err != nil {
-			return err
+	fill := func(ctx context.Context, w *volumearchive.Writer) error {
+		if v.File {
+			return volumesource.CopyFile(w, v.Path)
 		}
+		return volumesource.CopyDir(ctx, w, v.Path, progress)
+	}
 
-		reader, writer := io.Pipe()
-		defer func() { _ = reader.Close() }() // always nil
-		go func() { _ = writer.CloseWithError(pack(ctx, r.opt.Session, namespace, v, writer, progress)) }()
-		if err := upload.SendArchives(stream.Send, start, []io.Reader{reader}); err != nil {
-			return err
+	return r.cluster.Repeat(ctx, func(ctx context.Context) error {
+		// With the name of its claim, the node can write a mirrored volume without a second copy.
+		about := volumearchive.About{Claim: namespace + "/" + v.Claim, Moment: r.opt.Session.Now()}
+		_, err := upload.Volume{Cluster: r.cluster, Start: start}.FromFiles(ctx, about, fill)
+		if upload.IsSourceError(err) {
+			return clierr.Failed("", "%s", clierr.From(err).Message) // its hints are for "volume import"
 		}
-		_, err = stream.CloseAndReceive()
 		return err
 	})
 }

@@ -3,7 +3,6 @@ package movein
 import (
 	"context"
 	"fmt"
-	"io"
 	"maps"
 	"slices"
 	"strconv"
@@ -190,42 +189,18 @@ func (s *clusterSteps) fingerprint(ctx context.Context, namespace, claim, files 
 
 // importVolume makes one attempt. The claim changes only once all data is durable.
 func (s *clusterSteps) importVolume(ctx context.Context, namespace string, v plan.Import, progress *copyProgress) error {
-	ctx, cancel := context.WithCancel(ctx) // makes the node discard a partial volume
-	defer cancel()
-	stream, err := s.cluster.RestoreVolume(ctx)
-	if err != nil {
-		return err
-	}
+	start := &skeinv1.RestoreVolumeStart{Namespace: namespace, Claim: v.Claim, Node: s.Node, Replace: true, WaitMs: -1, NodeIsOff: new(false)}
 
-	reader, writer := io.Pipe()
-	defer func() { _ = reader.Close() }() // always nil
-	packed := make(chan error, 1)
-	go func() {
-		err := pack(ctx, writer, namespace, v, s.Session.Now(), func(done, _ int64) { progress.set(v.Name, done) })
-		packed <- err
-		_ = writer.CloseWithError(err) // always nil
-	}()
-
-	start := &skeinv1.RestoreVolumeStart{Namespace: namespace, Claim: v.Claim, Node: s.Node, Replace: true, Archives: 1, WaitMs: -1, NodeIsOff: new(false)}
-	if upload.SendArchives(stream.Send, start, []io.Reader{reader}) != nil {
-		return clierr.Failed("", "%s", clierr.From(<-packed).Message) // its hints are for "volume import"
+	// With the name of its claim, the node can write a mirrored volume without a second copy. It does not
+	// for an import, which may be the only copy of its files.
+	about := volumearchive.About{Claim: namespace + "/" + v.Claim, Moment: s.Session.Now(), Size: spec.DefaultClaimSize}
+	_, err := upload.Volume{Cluster: s.cluster, Start: start}.FromFiles(ctx, about, func(ctx context.Context, w *volumearchive.Writer) error {
+		return volumesource.CopyDir(ctx, w, v.Path, func(done, _ int64) { progress.set(v.Name, done) })
+	})
+	if upload.IsSourceError(err) {
+		return clierr.Failed("", "%s", clierr.From(err).Message) // its hints are for "volume import"
 	}
-	_, err = stream.CloseAndReceive()
 	return err
-}
-
-// pack writes a volume as the backup of its claim. The node can then write a mirrored volume directly,
-// without a second copy. It does not for an import, which may be the only copy of its files.
-func pack(ctx context.Context, to io.Writer, namespace string, v plan.Import, now time.Time, progress func(done, total int64)) error {
-	w, err := volumearchive.NewWriter(to, volumearchive.About{Claim: namespace + "/" + v.Claim, Moment: now, Size: spec.DefaultClaimSize})
-	if err != nil {
-		return err
-	}
-
-	if err := volumesource.CopyDir(ctx, w, v.Path, progress); err != nil {
-		return err
-	}
-	return w.Close()
 }
 
 // logInterval separates the lines of progress without a terminal.

@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"io/fs"
 	"path"
 	"strings"
@@ -82,56 +81,27 @@ func (v *Setup) restore(ctx context.Context, start *skeinv1.RestoreVolumeStart, 
 	return out, err
 }
 
-// sendVolume makes one attempt at restore. After an error, the caller must cancel ctx.
+// sendVolume makes one attempt at restore.
 func (v *Setup) sendVolume(ctx context.Context, start *skeinv1.RestoreVolumeStart, fill func(*volumeArchive) error) (*skeinv1.RestoreVolumeResponse, error) {
-	stream, err := v.Cluster.RestoreVolume(ctx)
-	if err != nil {
-		return nil, err
-	}
 	start.Namespace = v.Cluster.Namespace
-	start.Archives = 1
 	start.CurrentData = true // no Job runs again because of it
-	reader, writer := io.Pipe()
-	packed := make(chan error, 1)
-	go func() {
-		err := v.writeArchive(ctx, writer, start.GetClaim(), fill)
-		packed <- err
-		_ = writer.CloseWithError(err) // always nil
-	}()
-	err = upload.SendArchives(stream.Send, start, []io.Reader{reader})
-	_ = reader.Close() // stops the writer if the server has ended the call
-	if packErr := <-packed; packErr != nil && !errors.Is(packErr, io.ErrClosedPipe) {
-		return nil, packErr
-	}
-	if err != nil {
-		return nil, err
-	}
-	return stream.CloseAndReceive()
+
+	about := volumearchive.About{Claim: v.Cluster.Namespace + "/" + start.GetClaim(), Moment: v.Now(), Size: spec.DefaultClaimSize}
+	return upload.Volume{Cluster: v.Cluster, Start: start}.FromFiles(ctx, about, func(_ context.Context, w *volumearchive.Writer) error {
+		bar := output.NewBar(output.NewProgress(v.Redraw, true, v.Columns), "copying to "+start.GetClaim(), v.Now)
+		defer bar.Clear()
+		progress := func(int64, int64) {}
+		if v.ErrTTY {
+			progress = bar.Set
+		}
+		return fill(&volumeArchive{Writer: w, local: volumesource.NewCopier(w, progress)})
+	})
 }
 
 // volumeArchive adds local files to the archive of a volume.
 type volumeArchive struct {
 	*volumearchive.Writer
 	local *volumesource.Copier
-}
-
-func (v *Setup) writeArchive(ctx context.Context, w io.Writer, claim string, fill func(*volumeArchive) error) error {
-	bar := output.NewBar(output.NewProgress(v.Redraw, true, v.Columns), "copying to "+claim, v.Now)
-	defer bar.Clear()
-	progress := func(int64, int64) {}
-	if v.ErrTTY {
-		progress = bar.Set
-	}
-
-	about := volumearchive.About{Claim: v.Cluster.Namespace + "/" + claim, Moment: v.Now(), Size: spec.DefaultClaimSize}
-	out, err := volumearchive.NewWriter(w, about)
-	if err != nil {
-		return err
-	}
-	if err := fill(&volumeArchive{Writer: out, local: volumesource.NewCopier(out, progress)}); err != nil {
-		return err
-	}
-	return out.Close()
 }
 
 // addTree adds a local directory to the archive. A nested path that is stored in another claim
