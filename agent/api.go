@@ -157,6 +157,11 @@ func (g *apiGroup) connectServices() {
 	g.PathMoves.Activity = g.leader.PathMoveActivity
 	g.PathMoves.DataDir = g.cfg.DataDir
 	g.PathMoves.Vanished = g.node.VanishedHostPath
+
+	g.ClusterBackups.Destinations.SetDataDirs(g.cfg.DataDir, filepath.Join(g.cfg.DataDir, VolumesDir))
+	g.HostRestores.Local = g.cluster.replica.Store
+	g.HostRestores.Restorer = g.node.hostRestore
+	g.HostRestores.Expect = g.node.ExpectHostPath
 }
 
 // openInspection lets the leader examine this node's Pods.

@@ -87,6 +87,8 @@ type Stored struct {
 	Scaled []string   // Deployments that are scaled up and give each replica its own host name
 
 	Placement *inplace.Placement // nil unless the project is in place
+	// ReplacedNodes is the namespace's inplace.AnnotationReplacedNodes.
+	ReplacedNodes map[string]string
 
 	Discovery Discovery
 

@@ -137,6 +137,7 @@ func (c *converter) convert() {
 	c.policies()
 	c.declareNetworks()
 	c.linkDependencies()
+	c.replaceNodes()
 	c.placeMounts()
 	c.bindJobsToData()
 	c.versionFiles()

@@ -5,7 +5,6 @@ import (
 	"strings"
 	"testing"
 
-	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/skein-dev/skein/agent/object"
@@ -33,20 +32,22 @@ func (w *world) linkOf(namespace string) *dockerproject.Project {
 func TestRestoredProjectIsGuardedBeforeItStarts(t *testing.T) {
 	for name, tt := range map[string]struct {
 		phase   dockerproject.Phase
-		hasNode bool
+		join    string // a node besides n1
+		node    string // of the restored record
 		warning string
 	}{
-		"same server":       {dockerproject.Moved, true, "node server stops any of its containers"},
-		"another server":    {dockerproject.Moved, false, "node server, which is not in this cluster"},
-		"during a move out": {dockerproject.OutStarting, true, "Docker may have newer data"},
+		"same server":       {dockerproject.Moved, "server", "server", "node server stops any of its containers"},
+		"a replacement":     {dockerproject.Moved, "", "n1", "node n1 stops any of its containers"},
+		"other servers":     {dockerproject.Moved, "n2", "server", "node server, which is not in this cluster"},
+		"during a move out": {dockerproject.OutStarting, "server", "server", "Docker may have newer data"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			old := startShop(t)
 			old.linkShop(tt.phase)
 			b := old.mustExport("shop")
 			w := start(t)
-			if tt.hasNode {
-				w.Put(&corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: "server", UID: "server"}})
+			if tt.join != "" {
+				w.addNode(tt.join)
 			}
 
 			warnings := fmt.Sprint(w.mustRestore(b, &request{Phase: plan}).GetWarnings())
@@ -55,7 +56,7 @@ func TestRestoredProjectIsGuardedBeforeItStarts(t *testing.T) {
 			}
 
 			w.mustRestore(b, &request{Phase: prepare})
-			if p := w.linkOf("shop"); p == nil || p.Phase != dockerproject.Moved || p.Name != "my_shop" || p.Node != "server" {
+			if p := w.linkOf("shop"); p == nil || p.Phase != dockerproject.Moved || p.Name != "my_shop" || p.Node != tt.node {
 				t.Errorf("before the workloads, the record is %+v", p)
 			}
 		})

@@ -70,7 +70,9 @@ spec:
 	})
 	b := old.mustExport("shop")
 
-	got := fmt.Sprint(start(t).mustRestore(b, &request{Phase: plan}).GetUnschedulable())
+	w := start(t)
+	w.addNode("n2") // a single node would replace the lost one
+	got := fmt.Sprint(w.mustRestore(b, &request{Phase: plan}).GetUnschedulable())
 	if !strings.Contains(got, "skein apply --in-place --node") || strings.Contains(got, "skein edit") {
 		t.Errorf("the unschedulable workloads are %s", got)
 	}

@@ -184,7 +184,7 @@ func (r *restore) findUnschedulable(pods []futurePod, dataNodes map[*corev1.Pod]
 		hint := "label a node with \"skein label node\", or change the workload with " + edit
 		if missing := r.missingNodes(p); len(missing) > 0 {
 			reason = fmt.Sprintf("%s must run on node %s, which is not in this cluster", describe(p.workload.Object), strings.Join(missing, " or "))
-			hint = "join a node with that name, or name another node with " + edit
+			hint = "join a node with that name, name another node with " + edit + ", or restore again with --replace --node NAME"
 		}
 		if node := dataNodes[p.Pod]; node != "" {
 			hint = fmt.Sprintf("the workload's data is on node %s; allow the workload to run there with %s, or move the "+

@@ -15,6 +15,7 @@ import (
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/kind"
 	"github.com/skein-dev/skein/agent/object/manifest"
+	"github.com/skein-dev/skein/agent/object/release"
 	"github.com/skein-dev/skein/agent/object/storage"
 	"github.com/skein-dev/skein/agent/object/storage/backup"
 	"github.com/skein-dev/skein/agent/store/volumeops"
@@ -54,7 +55,7 @@ func (h *handler) RestoreCluster(ctx context.Context, stream skeinv1connect.Clus
 		return nil, backend.BadRequest("the first message must name the backup")
 	}
 	r := &restore{
-		Server: h.Server, req: first.GetStart(), out: &skeinv1.RestoreClusterResponse{ReadsOrigin: true},
+		Server: h.Server, req: first.GetStart(), out: &skeinv1.RestoreClusterResponse{ReadsOrigin: true, Hosts: &skeinv1.HostRestorePlan{}},
 		dryRun:       first.GetStart().GetPhase() == skeinv1.RestorePhase_RESTORE_PHASE_PLAN,
 		awaitingData: map[state.Key]bool{}, keptData: map[state.Key]bool{}, held: map[state.Key]bool{},
 		created: map[state.Key]bool{}, updated: map[string]bool{}, unavailable: map[state.Key]bool{},
@@ -106,7 +107,7 @@ func (r *restore) run(ctx context.Context) (err error) {
 	case skeinv1.RestorePhase_RESTORE_PHASE_PLAN:
 		return r.plan(ctx, saved)
 	case skeinv1.RestorePhase_RESTORE_PHASE_PREPARE:
-		if r.req.GetReplace() {
+		if r.req.GetReplace() || len(r.req.GetHosts().GetStop()) > 0 {
 			if err := r.stop(ctx, saved[late:]); err != nil {
 				return err
 			}
@@ -176,9 +177,13 @@ func (r *restore) selectScope() error {
 	if err := r.omitDockersProjects(); err != nil {
 		return err
 	}
+	if err := r.replaceNodes(); err != nil {
+		return err
+	}
 	if err := r.warnAboutMovedPaths(); err != nil {
 		return err
 	}
+	r.describeProjects()
 
 	known := map[state.Key]bool{}
 	for _, claim := range all[*corev1.PersistentVolumeClaim](r.objects) {
@@ -447,12 +452,35 @@ func (r *restore) restoreExpiry(ctx context.Context) error {
 	if err := r.images.RestorePushTimes(ctx, saved); err != nil {
 		return err
 	}
+	if err := r.keepDigests(ctx, saved); err != nil {
+		return err
+	}
 	if !r.isCopy() {
 		if err := r.images.RestoreExpiryRules(ctx, saved); err != nil {
 			return err
 		}
 	}
 	r.images.ResumeExpiry(r.name())
+	return nil
+}
+
+// keepDigests keeps the next apply of each restored project from installing a push that was undone. A
+// project that the restore has left as it was still has the releases that decide this.
+func (r *restore) keepDigests(ctx context.Context, saved []*object.Image) error {
+	for _, project := range r.out.GetHosts().GetProjects() {
+		h, err := object.ReadHistory(r.Cfg.Consensus.Store(), object.ProjectHistoryKey(project))
+		if err != nil {
+			return err
+		}
+		wasApplied := h.Newest(func(earlier *release.Release) bool { return earlier.Origin != release.Found }) != nil
+		if wasApplied && !r.req.GetReplace() {
+			continue
+		}
+
+		if err := r.images.KeepRestoredDigests(ctx, project, saved); err != nil {
+			return err
+		}
+	}
 	return nil
 }
 

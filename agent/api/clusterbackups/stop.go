@@ -72,8 +72,12 @@ func (r *restore) edit(ctx context.Context, key state.Key, change func(object.Ob
 	return err
 }
 
-// stop holds the claims whose data is about to be replaced, and waits until no Pod uses them.
+// stop holds the claims whose data is about to be replaced, and waits until no Pod uses them or the host
+// paths that the nodes hold.
 func (r *restore) stop(ctx context.Context, workloads []*manifest.Saved) error {
+	if err := r.checkHostPathUsers(); err != nil {
+		return err
+	}
 	for key := range r.held {
 		if err := r.edit(ctx, key, r.hold); err != nil {
 			return err
@@ -155,6 +159,16 @@ func (r *restore) users(claims map[state.Key]bool) (pods []*corev1.Pod, _ error)
 // that they have; the restore of their volume warns about them.
 func (r *restore) runningUsers() ([]*corev1.Pod, error) {
 	pods, err := r.users(r.held)
+	if err != nil {
+		return nil, err
+	}
+	onHost, err := r.hostPathUsers()
+	for _, pod := range onHost {
+		if !slices.ContainsFunc(pods, func(other *corev1.Pod) bool { return other.UID == pod.UID }) {
+			pods = append(pods, pod)
+		}
+	}
+
 	return slices.DeleteFunc(pods, func(pod *corev1.Pod) bool {
 		node, scheduled := r.Node(pod.Spec.NodeName)
 		return !scheduled || core.PodStopped(pod) || core.NodeStatus(node) == "Lost"
@@ -182,7 +196,7 @@ func (r *restore) stopChanged(ctx context.Context, workloads []*manifest.Saved) 
 		if err != nil {
 			return err
 		}
-		if action == manifest.Unchanged || action == manifest.Created {
+		if action == manifest.Unchanged || action == manifest.Created || action == actionKept {
 			continue
 		}
 		if err := r.edit(ctx, s.Key(), r.scaleToZero); err != nil {
@@ -194,9 +208,14 @@ func (r *restore) stopChanged(ctx context.Context, workloads []*manifest.Saved) 
 
 func (r *restore) scaleToZero(obj object.Object) {
 	replicas := object.KindOf(obj).Scale(obj)
-	if *replicas == nil || **replicas == 0 || !slices.ContainsFunc(r.replacedClaims(), func(claim state.Key) bool { return usesClaim(obj, claim) }) {
+	if *replicas == nil || **replicas == 0 {
 		return
 	}
+	usesReplacedClaim := slices.ContainsFunc(r.replacedClaims(), func(claim state.Key) bool { return usesClaim(obj, claim) })
+	if !usesReplacedClaim && !r.usesSwitchedPath(obj) {
+		return
+	}
+
 	annotate(obj, backup.AnnotationStoppedReplicas, strconv.Itoa(int(**replicas)))
 	*replicas = new(int32(0))
 	if set, ok := obj.(*appsv1.StatefulSet); ok && set.Spec.PersistentVolumeClaimRetentionPolicy != nil {

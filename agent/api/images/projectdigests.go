@@ -208,9 +208,9 @@ func (h referenceHistory) requested(img *object.Image, current string) string {
 	case img == nil, builtForOther(img, h.Namespace):
 		return ""
 	case !img.Spec.Registry:
-		// Only an undo overrides a push. If the oldest release is newer than the push, that undo may
-		// have left the history.
-		if h.overrides(pushedAt(img), 0) {
+		// Only an undo or a restore overrides a push. If the oldest release is newer than the push, that
+		// undo may have left the history.
+		if h.overrides(pushedAt(img), 0) || isPassedOver(img, h.Namespace) {
 			return ""
 		}
 		return img.Spec.Digest

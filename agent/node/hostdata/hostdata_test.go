@@ -128,3 +128,26 @@ func TestFindVanishedNoticesALossThatNoPodHasObserved(t *testing.T) {
 		}
 	}
 }
+
+func TestExpectedPathHasVanishedUntilItHasFiles(t *testing.T) {
+	tracker := Open("", "boot", slog.New(slog.DiscardHandler))
+	withFiles := t.TempDir()
+	empty := t.TempDir()
+	missing := empty + "-missing"
+	if err := os.WriteFile(withFiles+"/db", nil, 0o600); err != nil {
+		t.Fatal(err)
+	}
+
+	for path, want := range map[string]bool{withFiles: false, empty: true, missing: true} {
+		tracker.Expect(path, time.Now())
+		if got := tracker.HasVanished(path); got != want {
+			t.Errorf("HasVanished(%s) = %v, want %v", path, got, want)
+		}
+	}
+
+	tracker.Forget(func(path string) bool { return path == empty })
+	tracker.Observe(empty, time.Now())
+	if tracker.HasVanished(empty) || !tracker.HasVanished(missing) {
+		t.Error("Forget has not removed exactly the matching record")
+	}
+}

@@ -165,7 +165,7 @@ func (m Move) Export(ctx context.Context, w io.Writer, now time.Time) (err error
 	if before.File != (m.FileName != "") {
 		return fmt.Errorf("%s was replaced", m.Path)
 	}
-	if _, _, err := archive.Write(ctx, w, dir, archive.About{Moment: now}, nil); err != nil {
+	if _, err := archive.Pack(ctx, w, dir, archive.About{Moment: now}); err != nil {
 		return err
 	}
 

@@ -143,10 +143,13 @@ func (s *Session) Affects(index int, mount string, writable bool) bool {
 // stops reading at the first difference.
 func (s *Session) Equal(ctx context.Context, index int, r io.Reader) (bool, error) {
 	e := s.entries[index]
-	if !s.States[index].HasFiles || s.r.journal.isInterrupted(e.Path) {
+	if s.r.journal.isInterrupted(e.Path) {
 		return false, nil
 	}
 	live, err := openPlace(e.Path)
+	if isMissing(err) {
+		return false, nil
+	}
 	if err != nil {
 		return false, err
 	}

@@ -105,8 +105,8 @@ func printCandidates(s *cmdutil.Session, chosen *clusterbackup.Record, others []
 	}
 }
 
-// checkAgainst returns an error unless the backup has all claims that the others have in scope. It
-// ignores the clusters that the backup's cluster was restored from, because their claims may have
+// checkAgainst returns an error unless the backup has all claims and host paths that the others have in
+// scope. It ignores the clusters that the backup's cluster was restored from, because their data may have
 // been deleted on purpose.
 func (b *chosenBackup) checkAgainst(ctx context.Context, others []*clusterbackup.Record) error {
 	names := savedClaimNames(&b.Contents)
@@ -135,8 +135,27 @@ func (b *chosenBackup) checkAgainst(ctx context.Context, others []*clusterbackup
 			return clierr.Usage(hint, "the newest backup lacks %s, which another cluster had at %s; nothing was restored",
 				b.describeHashes(ctx, other, lacking), other.Time.UTC().Format(time.RFC3339))
 		}
+		if n := b.countLackingPaths(other); n > 0 {
+			return clierr.Usage(hint, "the newest backup lacks %s that another cluster had at %s; nothing was restored",
+				pluralize(n, "host path"), other.Time.UTC().Format(time.RFC3339))
+		}
 	}
 	return nil
+}
+
+// countLackingPaths counts the host paths of another backup that this one does not have. A record does not
+// reveal the namespaces of its paths, so all of the other backup must be in scope.
+func (b *chosenBackup) countLackingPaths(other *clusterbackup.Record) int {
+	if !covers(b.scope, other.Namespace) {
+		return 0
+	}
+
+	lacking := slices.Concat(other.Paths, other.MissingPaths)
+	for _, p := range b.Contents.Paths() {
+		own := other.HashPath(p.Node, p.Path)
+		lacking = slices.DeleteFunc(lacking, func(hash string) bool { return hash == own })
+	}
+	return len(lacking)
 }
 
 // claimHashes returns the Claims of another backup. The record of release 0.4.0 or earlier does not

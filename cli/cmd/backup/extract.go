@@ -25,28 +25,39 @@ import (
 
 // extractOptions are the flags of "skein backup restore --path".
 type extractOptions struct {
-	claim   string
-	request extract.Request
-	keys    encryption.Keys
-	quiet   bool
+	// userPath is a path as in a Compose file. If it is set, locate derives claim and request.Path from it.
+	userPath string
+	claim    string
+	hostPath *clusterbackup.SavedPath // has the files instead of a claim; may be nil
+	request  extract.Request
+	keys     encryption.Keys
+	quiet    bool
 }
 
 // clusterOnlyFlags are the flags of "skein backup restore" that do not apply to --path.
-var clusterOnlyFlags = []string{"into", "allow-egress", "skip-existing", "dry-run", "no-verify", "no-wait", "timeout"}
+var clusterOnlyFlags = []string{"into", "allow-egress", "skip-existing", "dry-run", "no-verify", "no-wait", "timeout", "node", "yes"}
 
 func parseExtractOptions(c *cli.Context) (*extractOptions, error) {
-	const example = "for example, --path data:uploads/logo.png --to ."
+	const example = "for example, --path ./data/wiki.db --to ., or --path data:uploads/logo.png --to ."
+	opt := &extractOptions{quiet: c.Bool("quiet")}
 	claim, name, _ := strings.Cut(c.String("path"), ":")
+	if isUserPath(c.String("path")) {
+		opt.userPath = c.String("path")
+		claim, name = "", ""
+	}
+
 	switch {
 	case !c.IsSet("path"):
-		return nil, clierr.Usage(example, "--to requires --path CLAIM:PATH")
+		return nil, clierr.Usage(example, "--to requires --path")
+	case opt.userPath != "":
 	case claim == "" || name == "":
-		return nil, clierr.Usage(example+`; the path "." selects all files`, "--path must be CLAIM:PATH")
+		return nil, clierr.Usage(example+`; the path "." selects all files`, `--path must start with ".", "/" or "~", or be CLAIM:PATH`)
 	case strings.Contains(claim, "/"):
 		return nil, clierr.Usage("select the namespace with -n", "%q is not the name of a claim", claim)
 	case slices.Contains(strings.Split(name, "/"), ".."):
 		return nil, clierr.Usage("the path is relative to the volume's root", `the path must not contain ".."`)
-	case c.String("to") == "" || c.String("to") == "-":
+	}
+	if c.String("to") == "" || c.String("to") == "-" {
 		return nil, clierr.Usage(example, "--path requires --to with a local file or directory")
 	}
 	for _, flag := range clusterOnlyFlags {
@@ -63,11 +74,13 @@ func parseExtractOptions(c *cli.Context) (*extractOptions, error) {
 		return nil, clierr.Usage("", "backups are encrypted: use --passphrase-file FILE or --identity-file FILE")
 	}
 
-	request := extract.Request{Path: strings.TrimPrefix(path.Clean("/"+name), "/"), To: c.String("to"), Replace: c.Bool("replace")}
-	return &extractOptions{claim: claim, request: request, keys: keys, quiet: c.Bool("quiet")}, nil
+	opt.claim = claim
+	opt.keys = keys
+	opt.request = extract.Request{Path: strings.TrimPrefix(path.Clean("/"+name), "/"), To: c.String("to"), Replace: c.Bool("replace")}
+	return opt, nil
 }
 
-// extractPath copies one path of a volume to the local file system. It does not connect to a cluster.
+// extractPath copies one path of a volume or a host path to the local file system. It does not connect to a cluster.
 func extractPath(s *cmdutil.Session, c *cli.Context, location *backupLocation) error {
 	opt, err := parseExtractOptions(c)
 	if err != nil {
@@ -83,12 +96,7 @@ func extractPath(s *cmdutil.Session, c *cli.Context, location *backupLocation) e
 	if err != nil {
 		return err
 	}
-	if !namesBackup(c, location) {
-		if err := b.skipDamagedFile(c.Context, s, opt); err != nil {
-			return err
-		}
-	}
-	part, err := b.partOf(c, opt.claim)
+	part, err := b.locate(s, c, opt)
 	if err != nil {
 		return err
 	}
@@ -121,10 +129,43 @@ func extractPath(s *cmdutil.Session, c *cli.Context, location *backupLocation) e
 		return clierr.Failed("extract the path on Linux, or extract each skipped file with its own --path and --to",
 			"%s could not be created on this computer", pluralize(result.Failed, "file"))
 	}
+	if opt.hostPath != nil {
+		return nil
+	}
 	return b.checkExtracted(opt)
 }
 
+// locate returns the part with the requested path. It may select an earlier backup.
+func (b *chosenBackup) locate(s *cmdutil.Session, c *cli.Context, opt *extractOptions) (clusterbackup.Part, error) {
+	if opt.userPath != "" {
+		found, err := b.resolveUserPath(c.Context, opt.userPath)
+		if err != nil {
+			return clusterbackup.Part{}, err
+		}
+
+		opt.request.Path = found.name
+		opt.request.Name = found.base
+		if found.hostPart != nil {
+			opt.claim = clusterbackup.PathMember
+			opt.hostPath = found.hostPart.Path
+			return *found.hostPart, nil
+		}
+		opt.claim = found.claim
+		b.scope = found.namespace
+	}
+
+	if !namesBackup(c, b.location) {
+		if err := b.skipDamagedFile(c.Context, s, opt); err != nil {
+			return clusterbackup.Part{}, err
+		}
+	}
+	return b.partOf(c, opt.claim)
+}
+
 func (o *extractOptions) source() string {
+	if o.userPath != "" {
+		return textutil.Sanitize(o.userPath)
+	}
 	return textutil.Sanitize(o.claim + ":" + cmp.Or(o.request.Path, "."))
 }
 
@@ -189,7 +230,7 @@ func (b *chosenBackup) explainExtract(ctx context.Context, opt *extractOptions, 
 	)
 	switch {
 	case errors.As(err, &missing):
-		return clierr.Failed(b.missingPathHint(ctx, opt.claim, missing), "backup %s has no file %s", b.Record.ID, opt.source())
+		return clierr.Failed(b.missingPathHint(ctx, opt, missing), "backup %s has no file %s", b.Record.ID, opt.source())
 	case errors.As(err, &exists) && exists.Replaceable:
 		return clierr.Failed("choose another --to, or add --replace to overwrite existing files", "%v; nothing was extracted", err)
 	case errors.As(err, &exists):
@@ -199,7 +240,7 @@ func (b *chosenBackup) explainExtract(ctx context.Context, opt *extractOptions, 
 }
 
 // describeParent describes the part of a missing path that exists.
-func describeParent(e *extract.NotFoundError) string {
+func (o *extractOptions) describeParent(e *extract.NotFoundError) string {
 	names := strings.Join(quoteAll(e.Names), ", ")
 	if e.More {
 		names += " and more"
@@ -208,6 +249,8 @@ func describeParent(e *extract.NotFoundError) string {
 	switch {
 	case e.Link != "":
 		return fmt.Sprintf("%q is a symbolic link to %q, and links are not followed", e.Parent, e.Link)
+	case e.Parent == "" && o.userPath != "":
+		return "the mounted directory has " + cmp.Or(names, "no files")
 	case e.Parent == "" && names == "":
 		return "the volume is empty"
 	case e.Parent == "":

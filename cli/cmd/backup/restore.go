@@ -29,13 +29,17 @@ import (
 
 func backupRestoreCommand(s *cmdutil.Session) *cli.Command {
 	return &cli.Command{
-		Name: "restore", ArgsUsage: "DIRECTORY|s3://BUCKET/PREFIX", Usage: "restore a cluster backup and wait for its workloads",
+		Name: "restore", ArgsUsage: "DESTINATION", Usage: "restore a cluster backup and wait for its workloads",
 		UsageText: `skein backup restore backups/ --passphrase-file backup.pass
+
+# Copy a file of the project shop to this computer; needs no cluster
+skein backup restore backups/ --passphrase-file backup.pass \
+    -n shop --path ./data/wiki.db --to .
 
 # Restore one namespace from the newest backup
 skein backup restore s3://bucket/skein --identity-file key.txt -n shop
 
-# Copy a file or directory of a claim to this computer; needs no cluster
+# The same for a file or directory of a claim
 skein backup restore backups/ --passphrase-file backup.pass \
     -n shop --path data:uploads/logo.png --to .
 
@@ -47,8 +51,8 @@ skein backup restore backups/ --passphrase-file backup.pass \
 skein backup restore backups/ --passphrase-file backup.pass \
     --from 2026-12-20T03 --dry-run`,
 		Description: "Requires the admin role, except with --path. Writes all data to new volumes and " +
-			"verifies it before it changes anything. Then restores images and configuration, switches the claims " +
-			"to the new volumes, and starts the workloads. If the restore is interrupted, run the " +
+			"beside the host paths, and verifies it before it changes anything. Then restores images and configuration, " +
+			"switches to the new data, and starts the workloads. The only node of a new cluster replaces the lost one. If the restore is interrupted, run the " +
 			"command again. Without --replace, nothing is overwritten. With it, Pods are stopped until " +
 			"their data is replaced. An incomplete backup, or one with damaged files, results in exit code 1. Backup schedules, " +
 			"automatic updates, notification targets, DNS zones and floating addresses are restored " +
@@ -60,10 +64,12 @@ skein backup restore backups/ --passphrase-file backup.pass \
 			&cli.StringFlag{Name: "identity-file", Usage: "`FILE` with the age secret key of one of the backup's recipients"},
 			&cli.StringFlag{Name: "into", Usage: "restore a copy of one namespace as `NAMESPACE`, isolated and without its host names, published ports and privileges"},
 			&cli.BoolFlag{Name: "allow-egress", Usage: "with --into, let the copy connect to everything but the original's Pods"},
-			&cli.StringFlag{Name: "path", Usage: "restore nothing to a cluster, and copy `CLAIM:PATH` to this computer; PATH is relative to the volume's root"},
+			&cli.StringFlag{Name: "path", Usage: "restore nothing to a cluster, and copy `PATH` to this computer: a path as in the Compose file, or CLAIM:PATH"},
 			&cli.StringFlag{Name: "to", Usage: "with --path, the name of the copy, or a `LOCAL` directory to create it in"},
-			&cli.BoolFlag{Name: "replace", Usage: "overwrite existing objects, images and data; replaced data is kept for up to seven days. With --path, overwrite local files, which are not kept"},
-			&cli.BoolFlag{Name: "skip-existing", Usage: "skip claims that already have data, and restore everything else"},
+			&cli.BoolFlag{Name: "replace", Usage: "overwrite existing objects, images and data; replaced volumes are kept for up to seven days, and host paths are renamed. With --path, overwrite local files, which are not kept"},
+			&cli.BoolFlag{Name: "skip-existing", Usage: "skip claims and host paths that already have data, and restore everything else"},
+			&cli.StringSliceFlag{Name: "node", Usage: "the `NODE` that replaces the backup's lost node; repeat it as OLD=NEW if there are several"},
+			&cli.BoolFlag{Name: "yes", Aliases: []string{"y"}, Usage: "write host paths without asking, even if their own disks are not mounted"},
 			&cli.BoolFlag{Name: "dry-run", Usage: "verify the backup and print the plan without changing anything"},
 			&cli.BoolFlag{Name: "no-verify", Usage: "switch each volume as soon as it is read; corruption or a full disk then leaves the restore incomplete"},
 			&cli.BoolFlag{Name: "no-wait", Usage: "do not wait until the workloads are ready, except for depends_on"},
@@ -84,6 +90,9 @@ type clusterRestore struct {
 	out     io.Writer // progress output
 	wait    *wait.Waiter
 	bars    bool // show the progress within each part
+
+	hosts    *hostRestore
+	projects projectResults
 }
 
 func restoreClusterBackup(s *cmdutil.Session, c *cli.Context) error {
@@ -105,36 +114,46 @@ func restoreClusterBackup(s *cmdutil.Session, c *cli.Context) error {
 	if err != nil {
 		return err
 	}
+
+	r.projects = newProjectResults(plan)
+	r.hosts = &hostRestore{clusterRestore: r, plan: plan.GetHosts()}
+	defer r.hosts.close()
+	if err := r.hosts.inspect(c.Context); err != nil {
+		return location.explain(err)
+	}
+	plan.Waiting = append(plan.Waiting, r.hosts.waiting()...)
+
+	if err := r.verify(c.Context, r.unstagedParts(c, plan)); err != nil {
+		return location.explain(fmt.Errorf("%w; nothing was changed", err))
+	}
+	return r.run(c, plan)
+}
+
+// unstagedParts returns the parts to verify in advance, because no staging does so.
+func (r *clusterRestore) unstagedParts(c *cli.Context, plan *skeinv1.RestoreClusterResponse) []clusterbackup.Part {
+	switch {
+	case c.Bool("no-verify"):
+		return nil
+	case stagesData(c, plan):
+		return r.requiredImages(plan)
+	}
+
 	parts := r.requiredParts(plan)
-	stages := stagesData(c, plan)
-	if !c.Bool("no-verify") {
-		unverified := parts
-		if stages {
-			unverified = r.requiredImages(plan)
-		}
-		if err := r.verify(c.Context, unverified); err != nil {
-			return location.explain(fmt.Errorf("%w; nothing was changed", err))
+	if c.Bool("dry-run") {
+		for _, p := range r.hosts.written() {
+			parts = append(parts, p.part)
 		}
 	}
-	s.Warn(foldWarnings(slices.Concat(r.backup.Contents.Warnings, plan.GetWarnings()), plan.GetApplied()))
-	r.warnUnfrozen(parts)
-	gaps := r.gapErrors(c, plan)
-	moved := r.movedPathErrors(c, plan)
-	damaged := r.backup.damageErrors(parts)
-	var unschedulable []error
-	for _, u := range plan.GetUnschedulable() {
-		s.Warn([]string{u.GetReason()})
-		unschedulable = append(unschedulable, &clierr.Failure{Message: u.GetReason(), Hint: u.GetHint(), Code: clierr.ExitNotConverged})
-	}
-	for _, g := range plan.GetKept() {
-		fmt.Fprintf(r.out, "kept the existing data in %s\n", formatClaims(g))
-	}
-	if len(plan.GetKept()) > 0 && !r.start.GetSkipExisting() {
-		s.Warn([]string{"an earlier restore of this backup filled these claims, and they keep all changes since then; to return to the backup's data, add --replace"})
-	}
-	for _, note := range plan.GetNotes() {
-		fmt.Fprintln(s.Stderr, "note: "+textutil.Sanitize(note))
-	}
+	return parts
+}
+
+// run reports plan, and executes it unless this is a dry run.
+func (r *clusterRestore) run(c *cli.Context, plan *skeinv1.RestoreClusterResponse) error {
+	location := r.backup.location
+	unschedulable := r.announce(plan)
+	gaps := slices.Concat(r.gapErrors(c, plan), r.hosts.gapErrors(c))
+	moved := slices.Concat(r.movedPathErrors(c, plan), r.hosts.convertedErrors(c))
+	damaged := r.backup.damageErrors(r.requiredParts(plan))
 	replaced := r.findSetAside(c.Context, plan)
 	if c.Bool("dry-run") {
 		r.announceSetAside(replaced, " (dry run)")
@@ -143,10 +162,17 @@ func restoreClusterBackup(s *cmdutil.Session, c *cli.Context) error {
 	}
 
 	for _, err := range slices.Concat(gaps, damaged) {
-		s.Warn([]string{err.Error()})
+		r.Warn([]string{err.Error()})
+	}
+	if err := r.hosts.confirm(c); err != nil {
+		return err
+	}
+	if err := r.hosts.stage(c.Context); err != nil {
+		return r.stagingFailed(location.explain(err))
 	}
 	var staged *staging
-	if stages {
+	if stagesData(c, plan) {
+		var err error
 		staged, err = r.stage(c.Context, plan)
 		if err != nil {
 			return r.stagingFailed(location.explain(err))
@@ -157,16 +183,37 @@ func restoreClusterBackup(s *cmdutil.Session, c *cli.Context) error {
 	r.announceSetAside(replaced, "")
 	done, err := r.apply(c.Context, plan, staged)
 	if err != nil {
-		fmt.Fprintln(s.Stderr, "the restore is incomplete; run the same command again to continue")
+		fmt.Fprintln(r.Stderr, "the restore is incomplete; run the same command again to continue")
 		if r.start.GetReplace() {
-			fmt.Fprintln(s.Stderr, s.Qualify(`until then, Pods that use the replaced claims may stay stopped; "skein status" lists the claims`))
+			fmt.Fprintln(r.Stderr, r.Qualify(`until then, Pods that use the replaced claims may stay stopped; "skein status" lists the claims`))
 		}
 		return clierr.ForObject(location.explain(err), true) // omit "nothing was changed": earlier steps made changes
 	}
 	r.printUndo(replaced, done) // before the wait, which the user may interrupt
-	notReady := waitByNamespace(c.Context, r.wait, schedulable(plan, done.GetApplied()))
+	notReady := r.awaitWorkloads(c.Context, plan, done)
 	r.printResult(done, len(gaps)+len(moved) > 0)
 	return clierr.Join(slices.Concat(unschedulable, []error{notReady}, gaps, moved, damaged))
+}
+
+// announce prints the warnings and notes of plan, and returns an error for each workload that fits no node.
+func (r *clusterRestore) announce(plan *skeinv1.RestoreClusterResponse) (unschedulable []error) {
+	r.Warn(foldWarnings(slices.Concat(r.backup.Contents.Warnings, plan.GetWarnings()), plan.GetApplied()))
+	r.warnUnfrozen(r.requiredParts(plan))
+	for _, u := range plan.GetUnschedulable() {
+		r.Warn([]string{u.GetReason()})
+		unschedulable = append(unschedulable, &clierr.Failure{Message: u.GetReason(), Hint: u.GetHint(), Code: clierr.ExitNotConverged})
+	}
+	for _, g := range plan.GetKept() {
+		fmt.Fprintf(r.out, "kept the existing data in %s\n", formatClaims(g))
+	}
+	if len(plan.GetKept()) > 0 && !r.start.GetSkipExisting() {
+		r.Warn([]string{"an earlier restore of this backup filled these claims, and they keep all changes since then; to return to the backup's data, add --replace"})
+	}
+	for _, note := range plan.GetNotes() {
+		fmt.Fprintln(r.Stderr, "note: "+textutil.Sanitize(note))
+	}
+	r.hosts.printPlan()
+	return unschedulable
 }
 
 // stagesData reports whether the restore verifies the data while it writes new volumes. Otherwise it
@@ -227,13 +274,19 @@ func (r *clusterRestore) printResult(done *skeinv1.RestoreClusterResponse, incom
 // schedulable omits the workloads that cannot become ready.
 func schedulable(plan *skeinv1.RestoreClusterResponse, workloads []*skeinv1.Applied) []*skeinv1.Applied {
 	blocked := map[string]bool{}
-	for _, u := range plan.GetUnschedulable() {
-		blocked[resource.DisplayName(u.GetObject())] = true
-	}
-	for _, ref := range plan.GetWaiting() {
+	for _, ref := range blockedWorkloads(plan) {
 		blocked[resource.DisplayName(ref)] = true
 	}
 	return slices.DeleteFunc(workloads, func(a *skeinv1.Applied) bool { return blocked[resource.DisplayName(a.GetObject())] })
+}
+
+// blockedWorkloads returns the workloads that lack a node or their data.
+func blockedWorkloads(plan *skeinv1.RestoreClusterResponse) []*skeinv1.ObjectRef {
+	blocked := slices.Clone(plan.GetWaiting())
+	for _, u := range plan.GetUnschedulable() {
+		blocked = append(blocked, u.GetObject())
+	}
+	return blocked
 }
 
 // updatesPrefix precedes the name of a project in the name of its update schedule.
@@ -304,6 +357,10 @@ func openClusterRestore(s *cmdutil.Session, c *cli.Context, location *backupLoca
 			return nil, clierr.Usage("", "--into requires -n NAMESPACE, the namespace to copy")
 		}
 	}
+	r.start.Hosts = &skeinv1.HostRestoreOptions{Nodes: c.StringSlice("node")}
+	if r.start.GetInto() == "" {
+		r.start.Hosts.PathNodes = pathNodes(&chosen.Contents, r.start.GetNamespace())
+	}
 	r.bars = s.ErrTTY && !c.Bool("quiet")
 	if c.Bool("quiet") {
 		r.out = io.Discard
@@ -354,7 +411,9 @@ func (r *clusterRestore) printPlan(plan *skeinv1.RestoreClusterResponse) {
 	for _, g := range plan.GetGroups() {
 		fmt.Fprintf(r.Stdout, "%s restored to node %s (dry run)\n", formatClaims(g), textutil.Sanitize(g.GetNode()))
 	}
-	printRestoredObjects(r.Stdout, plan, " (dry run)")
+	for _, a := range plan.GetApplied() {
+		printObject(r.Stdout, a, " (dry run)")
+	}
 	backups, updates := splitSchedules(plan.GetPausedSchedules())
 	for _, name := range updates {
 		fmt.Fprintf(r.Stdout, "automatic updates of project %s restored and paused (dry run)\n", textutil.Sanitize(strings.TrimPrefix(name, updatesPrefix)))
@@ -376,10 +435,17 @@ func printStopped(w io.Writer, phase *skeinv1.RestoreClusterResponse, suffix str
 	}
 }
 
-func printRestoredObjects(w io.Writer, phase *skeinv1.RestoreClusterResponse, suffix string) {
+func printObject(w io.Writer, a *skeinv1.Applied, suffix string) {
+	if a.GetAction() != "unchanged" {
+		fmt.Fprintf(w, "%s %s%s\n", resource.DisplayName(a.GetObject()), textutil.Sanitize(a.GetAction()), suffix)
+	}
+}
+
+// printObjects prints the results of a phase that belong to no project.
+func (r *clusterRestore) printObjects(phase *skeinv1.RestoreClusterResponse) {
 	for _, a := range phase.GetApplied() {
-		if a.GetAction() != "unchanged" {
-			fmt.Fprintf(w, "%s %s%s\n", resource.DisplayName(a.GetObject()), textutil.Sanitize(a.GetAction()), suffix)
+		if !r.projects.addObject(a) {
+			printObject(r.out, a, "")
 		}
 	}
 }
@@ -397,7 +463,12 @@ func (r *clusterRestore) apply(ctx context.Context, plan *skeinv1.RestoreCluster
 			return nil, err
 		}
 	}
-	if n := len(plan.GetStoppedPods()); n > 0 {
+	if err := r.hosts.hold(); err != nil {
+		return nil, err
+	}
+	stopping := slices.Concat(plan.GetStoppedPods(), podNames(r.start.GetHosts().GetStop()))
+	slices.Sort(stopping)
+	if n := len(slices.Compact(stopping)); n > 0 {
 		fmt.Fprintf(r.out, "stopping %s until all data is replaced\n", pluralize(n, "Pod"))
 	}
 	prepared, err := r.phase(ctx, skeinv1.RestorePhase_RESTORE_PHASE_PREPARE)
@@ -405,8 +476,11 @@ func (r *clusterRestore) apply(ctx context.Context, plan *skeinv1.RestoreCluster
 		return nil, err
 	}
 	printStopped(r.out, prepared, "")
-	printRestoredObjects(r.out, prepared, "")
+	r.printObjects(prepared)
 
+	if err := r.hosts.switchPaths(); err != nil {
+		return nil, err
+	}
 	if staged != nil {
 		err = staged.bind()
 	} else {
@@ -423,19 +497,24 @@ func (r *clusterRestore) apply(ctx context.Context, plan *skeinv1.RestoreCluster
 func (r *clusterRestore) startWorkloads(ctx context.Context, plan *skeinv1.RestoreClusterResponse) (*skeinv1.RestoreClusterResponse, error) {
 	dependencies := *r.wait
 	dependencies.Disabled = false
+	if len(r.start.GetHosts().GetStop()) == 0 {
+		r.hosts.close() // so that the new Pods need no second attempt
+	}
+
 	var applied []*skeinv1.Applied
 	for r.start.Step = 1; ; r.start.Step++ {
 		out, err := r.phase(ctx, skeinv1.RestorePhase_RESTORE_PHASE_WORKLOADS)
 		if err != nil {
 			return nil, err
 		}
-		printRestoredObjects(r.out, out, "")
+		r.hosts.close() // only now do the waiting Pods have the backup's templates
+		r.printObjects(out)
 		applied = append(applied, out.GetApplied()...)
 		if r.start.GetStep() >= out.GetSteps() {
 			out.Applied = applied
 			return out, nil
 		}
-		if err := waitByNamespace(ctx, &dependencies, schedulable(plan, out.GetDependencies())); err != nil && ctx.Err() == nil {
+		if _, err := r.waitByNamespace(ctx, dependencies, schedulable(plan, out.GetDependencies())); err != nil && ctx.Err() == nil {
 			r.Warn([]string{"starting the remaining services although a dependency is not ready: " + err.Error()})
 		}
 	}
@@ -531,6 +610,9 @@ func (r *clusterRestore) printRestored(g *skeinv1.RestoreGroup, out *skeinv1.Res
 		files += other.GetFilled().GetFiles()
 		size += other.GetFilled().GetBytes()
 	}
+	if r.projects.addGroup(g, size) {
+		return
+	}
 	fmt.Fprintf(r.out, "%s restored to node %s: %s, %s\n", formatClaims(g), textutil.Sanitize(out.GetNode()), textutil.Files(files), bytesize.BinaryWithUnit(size))
 }
 
@@ -547,25 +629,4 @@ func streamChunks(r io.Reader, send func([]byte) error) error {
 			return err
 		}
 	}
-}
-
-// waitByNamespace waits for workloads under a single timeout. It handles one namespace at a time,
-// because progress lines omit the namespace.
-func waitByNamespace(ctx context.Context, w *wait.Waiter, objects []*skeinv1.Applied) error {
-	objects = slices.DeleteFunc(objects, func(a *skeinv1.Applied) bool { return !a.GetAwaitable() })
-	slices.SortStableFunc(objects, func(a, b *skeinv1.Applied) int {
-		return strings.Compare(a.GetObject().GetNamespace(), b.GetObject().GetNamespace())
-	})
-	deadline := w.Session.Now().Add(w.Timeout)
-	var errs []error
-	for len(objects) > 0 && ctx.Err() == nil {
-		n := 1
-		for n < len(objects) && objects[n].GetObject().GetNamespace() == objects[0].GetObject().GetNamespace() {
-			n++
-		}
-		w.Timeout = max(deadline.Sub(w.Session.Now()).Round(time.Second), time.Second)
-		errs = append(errs, w.All(ctx, objects[:n], false))
-		objects = objects[n:]
-	}
-	return clierr.Join(errs)
 }

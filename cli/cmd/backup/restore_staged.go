@@ -106,7 +106,9 @@ func (s *staging) writeAll() error {
 			return err
 		}
 		results = append(results, staged)
-		fmt.Fprintf(s.out, "verified the data of %s\n", formatClaims(g))
+		if s.projects[g.GetNamespace()] == nil {
+			fmt.Fprintf(s.out, "verified the data of %s\n", formatClaims(g))
+		}
 	}
 
 	_, err = s.request(&skeinv1.RunRestoreRequest{Staged: results})

@@ -15,6 +15,7 @@ import (
 	"github.com/skein-dev/skein/cli/internal/project/options"
 	"github.com/skein-dev/skein/cli/internal/project/proxies"
 	"github.com/skein-dev/skein/cli/internal/spec"
+	"github.com/skein-dev/skein/internal/project/inplace"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
@@ -79,9 +80,12 @@ func readStored(ctx context.Context, cluster *client.Cluster, namespace string, 
 	if stored.Placement, err = PlacementOf(ctx, cluster, namespace); err != nil {
 		return nil, err
 	}
-	if stored.Discovery, err = proxies.Read(ctx, cluster, namespace); err != nil {
+	annotations, err := namespaceAnnotations(ctx, cluster, namespace)
+	if err != nil {
 		return nil, err
 	}
+	stored.Discovery = proxies.State(ctx, cluster, namespace, annotations)
+	stored.ReplacedNodes = inplace.ReplacedNodes(annotations)
 	if stored.Scaled, err = scaledServices(ctx, cluster, namespace); err != nil {
 		return nil, err
 	}

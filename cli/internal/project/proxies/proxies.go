@@ -9,8 +9,6 @@ import (
 	"slices"
 	"sync"
 
-	"connectrpc.com/connect/v2"
-
 	"github.com/skein-dev/skein/cli/compose"
 	"github.com/skein-dev/skein/cli/internal/client"
 	"github.com/skein-dev/skein/cli/internal/dockerjournal"
@@ -55,30 +53,18 @@ type namespace struct {
 	}
 }
 
-// Read returns a project's state for the converter.
-func Read(ctx context.Context, cluster *client.Cluster, project string) (compose.Discovery, error) {
-	state := compose.Discovery{FindProxies: sync.OnceValue(func() compose.Proxies {
-		found, err := find(ctx, cluster, project)
-		found.Unknown = err != nil // the result only selects a warning
-		return found
-	})}
-
-	resp, err := cluster.Get(ctx, &skeinv1.GetRequest{Kind: "namespace", Name: project, Format: skeinv1.Format_FORMAT_JSON})
-	if code := connect.CodeOf(err); code == connect.CodeNotFound || code == connect.CodePermissionDenied {
-		return state, nil
+// State returns a project's state for the converter, given the annotations of its namespace.
+func State(ctx context.Context, cluster *client.Cluster, project string, annotations map[string]string) compose.Discovery {
+	return compose.Discovery{
+		Granted: discovery.Granted(annotations),
+		Listed:  annotations[discovery.AnnotationListed] != "",
+		Preview: annotations[copyOfAnnotation] != "",
+		FindProxies: sync.OnceValue(func() compose.Proxies {
+			found, err := find(ctx, cluster, project)
+			found.Unknown = err != nil // the result only selects a warning
+			return found
+		}),
 	}
-	if err != nil {
-		return state, err
-	}
-
-	var own namespace
-	if err := json.Unmarshal(resp.GetDocument(), &own); err != nil {
-		return state, fmt.Errorf("decode namespace %s: %w", project, err)
-	}
-	state.Granted = discovery.Granted(own.Metadata.Annotations)
-	state.Listed = own.Metadata.Annotations[discovery.AnnotationListed] != ""
-	state.Preview = own.Metadata.Annotations[copyOfAnnotation] != ""
-	return state, nil
 }
 
 const copyOfAnnotation = "skein.dev/copy-of"
