@@ -251,7 +251,7 @@ func (p *protection) warnVolumeBackups(claim *claimSpec, stored *StoredClaim) {
 
 	p.backupsExplained = true
 	p.c.warn(p.at(optionBackup), `x-skein.backup saves only the files of the volume %s, is not encrypted unless its Secret has AGE_PASSPHRASE `+
-		`or AGE_RECIPIENTS, and is unknown to "skein backup restore"; to back up the whole application, use "skein backup create --incremental"`, p.volume)
+		`or AGE_RECIPIENTS, and is unknown to "skein backup restore"; to back up the whole application, use "skein backup create"`, p.volume)
 }
 
 // annotateKind adds the annotation that selects a directory or a thin volume. The cluster reads it

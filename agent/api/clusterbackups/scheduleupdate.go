@@ -52,7 +52,7 @@ func mergeSettings(next *cluster.BackupScheduleSpec, replaced *cluster.BackupSch
 	}
 
 	if old.Incremental && !next.Incremental {
-		notices = append(notices, "the replaced schedule was incremental, but this one writes full backups; to change that, add --incremental")
+		notices = append(notices, "this schedule stores all data again each week, because it was created by an older CLI; to change that, create it with the CLI of the cluster's release")
 	}
 	return notices
 }

@@ -37,7 +37,7 @@ func NewCommand(s *cmdutil.Session) *cli.Command {
 skein snapshot save cluster.snap --passphrase-file FILE`,
 				Description: "Requires the admin role. Without a passphrase, only this cluster can decrypt its Secrets. " +
 					"The file has no cluster keys or tokens, but is as sensitive as your manifests. A snapshot " +
-					"has no volume data; for a backup, use \"skein backup create --incremental\".",
+					"has no volume data; for a backup, use \"skein backup create\".",
 				Flags:  []cli.Flag{encryption.PassphraseFlag("that lets another cluster decrypt the Secrets; store it separately")},
 				Action: s.Action(saveSnapshot),
 			},

@@ -30,7 +30,7 @@ skein volume snapshot data --delete before-upgrade`,
 		Description: "A snapshot covers all the mirrored claims that the claim's Pods use, at one instant. The " +
 			"Pods keep running. Use \"skein volume revert\" to return to a snapshot, or \"skein cp " +
 			"CLAIM@SNAPSHOT:PATH DESTINATION\" to read its files. A snapshot shares the volume's disks; " +
-			"for a backup, use \"skein backup create --incremental\".",
+			"for a backup, use \"skein backup create\".",
 		Flags: []cli.Flag{
 			&cli.StringFlag{Name: "name", Usage: "`NAME` of the new snapshot (default: the date and time)"},
 			&cli.BoolFlag{Name: "list", Usage: "list the claim's snapshots, oldest first"},

@@ -56,16 +56,21 @@ func (r *runner) reportOutlook(ctx context.Context, p *plan, reachable bool) {
 	}
 }
 
-func (r *runner) fetchOutlook(ctx context.Context, p *plan) (outlook, error) {
+// dialContext returns a client for a saved context.
+func dialContext(name string) (*client.Cluster, error) {
 	config, err := client.LoadConfig()
 	if err != nil {
-		return outlook{}, err
+		return nil, err
 	}
-	saved, exists := client.FindContext(config, p.context)
+	saved, exists := client.FindContext(config, name)
 	if !exists {
-		return outlook{}, fmt.Errorf("the context %s was removed", p.context)
+		return nil, fmt.Errorf("the context %s was removed", name)
 	}
-	cluster, err := client.Dial(client.Target{ClientContext: saved}, "skein cluster up", client.RequestTimeout(settleTimeout))
+	return client.Dial(client.Target{ClientContext: saved}, "skein cluster up", client.RequestTimeout(settleTimeout))
+}
+
+func (r *runner) fetchOutlook(ctx context.Context, p *plan) (outlook, error) {
+	cluster, err := dialContext(p.context)
 	if err != nil {
 		return outlook{}, err
 	}

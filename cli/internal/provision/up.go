@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/skein-dev/skein/cli/internal/backuphint"
 	"github.com/skein-dev/skein/cli/internal/client"
 	"github.com/skein-dev/skein/cli/internal/clierr"
 	"github.com/skein-dev/skein/cli/internal/cmdutil"
@@ -167,8 +168,11 @@ func (r *runner) execute(ctx context.Context, p *plan, nodes []node, kube *kubec
 	if p.ca == nil || p.mirrors.turnOn { // the latter also completes an interrupted creation
 		fmt.Fprint(r.session.Text(), nextSteps)
 	}
-	if p.ca != nil {
+	if p.ca == nil {
+		fmt.Fprint(r.session.Text(), backuphint.Step)
+	} else {
 		r.reportOutlook(ctx, p, reachable)
+		r.suggestBackup(ctx, p, reachable)
 	}
 	if !reachable {
 		port := p.steps[0].address.Port()
@@ -178,13 +182,19 @@ func (r *runner) execute(ctx context.Context, p *plan, nodes []node, kube *kubec
 	return nil
 }
 
+func (r *runner) suggestBackup(ctx context.Context, p *plan, reachable bool) {
+	if !reachable {
+		return
+	}
+	if cluster, err := dialContext(p.context); err == nil { // reportOutlook has printed the error
+		backuphint.Print(ctx, r.session.Text(), cluster)
+	}
+}
+
 const nextSteps = `
 Next steps:
   # Deploy an application.
   skein apply -f compose.yaml
-  # Back up the cluster every night.
-  skein backup create s3://BUCKET/skein --passphrase-file FILE \
-    --incremental --schedule '0 3 * * *' --keep 30d
   # Get a message when something fails; also by Slack, email or webhook.
   skein notify add ntfy https://ntfy.example.com/TOPIC
 `

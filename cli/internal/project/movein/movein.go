@@ -12,6 +12,7 @@ import (
 	"path/filepath"
 	"strings"
 
+	"github.com/skein-dev/skein/cli/internal/backuphint"
 	"github.com/skein-dev/skein/cli/internal/client"
 	"github.com/skein-dev/skein/cli/internal/clierr"
 	"github.com/skein-dev/skein/cli/internal/handover"
@@ -49,6 +50,9 @@ func Run(ctx context.Context, opt Options) error {
 	p := plan.New(input)
 	fmt.Fprint(opt.Session.Text(), p)
 
+	if len(p.Groups) > 0 && opt.DryRun {
+		backuphint.Print(ctx, opt.Session.Text(), h.cluster)
+	}
 	if len(p.Groups) == 0 || opt.DryRun {
 		return blockedError(p, "; nothing was changed")
 	}
@@ -60,7 +64,11 @@ func Run(ctx context.Context, opt Options) error {
 		steps: &clusterSteps{host: h, plan: p, proxies: input.Proxies, prepared: map[string]*preparedProject{}}, out: opt.Session.Text(), log: opt.Session.Stderr,
 		node: h.Node, engineRoot: h.Info.DockerRootDir,
 	}
-	return clierr.Join([]error{m.moveAll(ctx, p.Groups), blockedError(p, "")})
+	err = m.moveAll(ctx, p.Groups)
+	if err == nil {
+		backuphint.Print(ctx, opt.Session.Text(), h.cluster)
+	}
+	return clierr.Join([]error{err, blockedError(p, "")})
 }
 
 // noteRootless names the users' own engines, which a command under sudo would overlook. Their sockets are
