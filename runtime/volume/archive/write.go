@@ -24,12 +24,6 @@ import (
 	"github.com/skein-dev/skein/runtime/disk"
 )
 
-// Write is Pack with the signature that agent/volume/hostmove uses.
-func Write(ctx context.Context, w io.Writer, dir string, about About, _ *struct{}) (*Result, *struct{}, error) {
-	result, err := Pack(ctx, w, dir, about)
-	return result, nil, err
-}
-
 // Pack archives the files in dir, which must not change meanwhile.
 func Pack(ctx context.Context, w io.Writer, dir string, about About) (*Result, error) {
 	p, err := newPlan(ctx, dir)
