@@ -52,7 +52,7 @@ func prune(ctx context.Context, members []*member, keep time.Duration) error {
 		}
 
 		cutoff := timeOf(m.backup.id).Add(-keep)
-		if err := m.dir.purge(ctx, kept, cutoff); err != nil {
+		if err := m.dir.client.PurgeWritten(ctx, m.dir.target.GetPrefix(), m.dir.expiredVersions(kept, cutoff)); err != nil {
 			return err
 		}
 	}
@@ -113,9 +113,9 @@ func removeAll(
 
 func newestFirst(a, b *storedBackup) int { return strings.Compare(b.id, a.id) }
 
-// purge permanently deletes the object versions of removed backups that were taken before the given
-// time. A backup that was deleted although retention would have kept it stays recoverable.
-func (d *directory) purge(ctx context.Context, kept []*storedBackup, before time.Time) error {
+// expiredVersions selects the deleted objects of a versioned bucket that only backups before the given time
+// needed. A backup that was deleted although retention would have kept it stays recoverable.
+func (d *directory) expiredVersions(kept []*storedBackup, before time.Time) func(key string, written time.Time) bool {
 	neededIDs := map[string]bool{}
 	oldest := map[string]time.Time{} // the first kept backup in packs, by volume
 	for _, backup := range slices.Backward(kept) {
@@ -129,7 +129,7 @@ func (d *directory) purge(ctx context.Context, kept []*storedBackup, before time
 		}
 	}
 
-	return d.client.PurgeWritten(ctx, d.target.GetPrefix(), func(key string, written time.Time) bool {
+	return func(key string, written time.Time) bool {
 		if backup, _ := d.parseKey(key); backup != nil {
 			return timeOf(backup.id).Before(before) && !neededIDs[backup.id]
 		}
@@ -141,7 +141,7 @@ func (d *directory) purge(ctx context.Context, kept []*storedBackup, before time
 		lastUse := written.Add(maxPackUse)
 		first, hasBackups := oldest[volume]
 		return lastUse.Before(before) && (!hasBackups || lastUse.Before(first))
-	})
+	}
 }
 
 // maxPackUse is how long after a pack was written a backup may still start to use it: the week of its

@@ -810,7 +810,7 @@ func (x *GetDownloadProgressRequest) GetVolume() string {
 	return ""
 }
 
-// GetRestoreProgressResponse counts the stored bytes of one claim. It is empty between downloads.
+// GetRestoreProgressResponse counts the bytes of one claim. It is empty between downloads.
 type GetRestoreProgressResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	DoneBytes     int64                  `protobuf:"varint,1,opt,name=done_bytes,json=doneBytes,proto3" json:"done_bytes,omitempty"`
@@ -1442,9 +1442,9 @@ func (x *ClaimClusterBackup) GetDamagedData() bool {
 type StoredBackup struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Id            string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
-	Base          string                 `protobuf:"bytes,2,opt,name=base,proto3" json:"base,omitempty"` // full backup that this one is based on; empty for a full backup
+	Base          string                 `protobuf:"bytes,2,opt,name=base,proto3" json:"base,omitempty"` // earlier backup whose data this one shares; empty for a full backup
 	MomentUnixMs  int64                  `protobuf:"varint,3,opt,name=moment_unix_ms,json=momentUnixMs,proto3" json:"moment_unix_ms,omitempty"`
-	Size          int64                  `protobuf:"varint,4,opt,name=size,proto3" json:"size,omitempty"` // archive size in bytes
+	Size          int64                  `protobuf:"varint,4,opt,name=size,proto3" json:"size,omitempty"` // bytes that the backup added to the bucket
 	Volume        string                 `protobuf:"bytes,5,opt,name=volume,proto3" json:"volume,omitempty"`
 	Group         []string               `protobuf:"bytes,6,rep,name=group,proto3" json:"group,omitempty"`                                  // the other claims of the namespace that have a backup with this ID from the same freeze
 	Problem       string                 `protobuf:"bytes,7,opt,name=problem,proto3" json:"problem,omitempty"`                              // why the backup cannot be restored; empty if no problem is known
@@ -2503,8 +2503,8 @@ type StoreVolumeRequest struct {
 	Source *BackupSource          `protobuf:"bytes,1,opt,name=source,proto3" json:"source,omitempty"`
 	Target *BackupTarget          `protobuf:"bytes,2,opt,name=target,proto3" json:"target,omitempty"`
 	// The time at which the backup was due. A repeated request with the same value returns the
-	// existing backup. Older builds use this value as the backup's ID. Current builds use the time of
-	// the backup's data as its ID.
+	// existing backup. Older builds use this value as the backup's ID. Current builds use the time at
+	// which the backup ran.
 	Id     string `protobuf:"bytes,3,opt,name=id,proto3" json:"id,omitempty"`
 	Full   bool   `protobuf:"varint,4,opt,name=full,proto3" json:"full,omitempty"`
 	KeepMs int64  `protobuf:"varint,5,opt,name=keep_ms,json=keepMs,proto3" json:"keep_ms,omitempty"` // delete older backups, but never the latest; 0 keeps all
@@ -2600,7 +2600,7 @@ type StoreVolumeResponse struct {
 	Backup        *StoredBackup          `protobuf:"bytes,1,opt,name=backup,proto3" json:"backup,omitempty"`
 	Notices       []string               `protobuf:"bytes,2,rep,name=notices,proto3" json:"notices,omitempty"`
 	Others        []*StoreVolumeResponse `protobuf:"bytes,3,rep,name=others,proto3" json:"others,omitempty"` // in the order of the request
-	Damage        string                 `protobuf:"bytes,4,opt,name=damage,proto3" json:"damage,omitempty"` // set if the previous chain was found damaged, and a new one was started
+	Damage        string                 `protobuf:"bytes,4,opt,name=damage,proto3" json:"damage,omitempty"` // set if the previous backup was found damaged, and all data was stored again
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
