@@ -46,7 +46,7 @@ func (s *Server) backUpWithRoom(ctx context.Context, node string, sources []*ske
 		replicaErr = err
 	}
 	return nil, backend.Errorf(connect.CodeFailedPrecondition, backend.ExitFailed,
-		`use "skein backup create --incremental", which needs no copy; or free as much space on that disk as the data takes, or check the replicas with "skein volume ls"`,
+		`use "skein backup create", which needs no copy; or free as much space on that disk as the data takes, or check the replicas with "skein volume ls"`,
 		"the disk of node %s is too full for a temporary copy of the data, and no replica could be backed up instead: %s", node, s.ErrorText(ctx, replicaErr))
 }
 

@@ -51,7 +51,7 @@ func (b *backupHandler) ListBackups(ctx context.Context, req *skeinv1.ListBackup
 }
 
 // scheduleHint recommends the way to back up a claim.
-const scheduleHint = `an administrator can back up all claims with "skein backup create s3://BUCKET/PREFIX --incremental --schedule @daily --passphrase-file FILE"`
+const scheduleHint = `an administrator can back up all claims with "skein backup create /mnt/DISK/skein --passphrase-file FILE --schedule @daily"`
 
 // checkVolumeBackupID rejects the ID of a cluster backup, which ListBackups also returns.
 func checkVolumeBackupID(namespace, claim, id string) error {

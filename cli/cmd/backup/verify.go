@@ -142,7 +142,7 @@ func (v *verification) allClaims() (err error) {
 	}
 	if v.total == 0 {
 		const hint = `to verify a cluster backup, pass its directory or bucket; to set one up, run ` +
-			`"skein backup create s3://BUCKET/PREFIX --incremental --schedule @daily --passphrase-file FILE"`
+			`"skein backup create /mnt/DISK/skein --passphrase-file FILE --schedule @daily"`
 		return clierr.Failed(hint, "no claim in %s has a backup to verify", where)
 	}
 	return v.result(otherBackupsHint)
@@ -250,7 +250,7 @@ func (v *verification) report(label string, out *skeinv1.VerifyBackupResponse) {
 		v.bad++
 		fmt.Fprintf(v.Stdout, "%s: FAILED: %s\n", textutil.Sanitize(label), textutil.Sanitize(problem))
 	case out.GetNotRestored() != "":
-		fmt.Fprintf(v.Stdout, "%s: the backup chain and checksums are ok; no restore was tested: %s\n", textutil.Sanitize(label), textutil.Sanitize(out.GetNotRestored()))
+		fmt.Fprintf(v.Stdout, "%s: the checksums are ok; no restore was tested: %s\n", textutil.Sanitize(label), textutil.Sanitize(out.GetNotRestored()))
 		if out.GetNoKey() {
 			fmt.Fprintln(v.Stderr, "hint: add --identity-file FILE or --passphrase-file FILE to test a restore")
 		}

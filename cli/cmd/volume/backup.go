@@ -43,7 +43,7 @@ skein volume backup data - --recipient age1… | ssh …
 
 # Back up to the claim's own bucket (see docs/reference/volume-backups.md)
 skein volume backup data`,
-			Description: "For regular backups, use \"skein backup create --incremental\", which also saves objects " +
+			Description: "For regular backups, use \"skein backup create\", which also saves objects " +
 				"and Secrets, and always encrypts. This command saves only the data of volumes.\n\n" +
 				"Claims that share a Pod are saved at one instant, in one zstd-compressed tar file. Store it " +
 				"securely, or encrypt it; \"age -d\" decrypts it.\n\n" +
