@@ -217,7 +217,8 @@ func (b *bucket) findPack(store, dir string) (pack *gofakes3.Content, withIndex 
 			return nil, nil, err
 		}
 		if size > largestSize {
-			largest, largestSize = name, size
+			largest = name
+			largestSize = size
 		}
 	}
 
