@@ -8,7 +8,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"maps"
 	"strings"
 
 	"github.com/skein-dev/skein/internal/backup/sparsetar"
@@ -25,7 +24,7 @@ func Unpack(ctx context.Context, dir string, limit int64, archives ...io.Reader)
 	}
 	defer t.close()
 
-	r := &reader{ctx: ctx, tree: t, queue: newWriteQueue(), sums: map[string]sum{}}
+	r := &reader{ctx: ctx, tree: t, queue: newWriteQueue(), sums: newFileSums(len(archives))}
 	t.notice = func(format string, args ...any) { r.result.notice(format, args...) }
 	readErr := r.chain(archives)
 	writeErr := r.queue.close() // concerns an earlier entry than readErr
@@ -42,7 +41,7 @@ func Unpack(ctx context.Context, dir string, limit int64, archives ...io.Reader)
 // Check reads archives completely and verifies the checksums of their files. An incremental archive
 // may be checked on its own.
 func Check(ctx context.Context, archives ...io.Reader) (*Result, error) {
-	r := &reader{ctx: ctx, sums: map[string]sum{}}
+	r := &reader{ctx: ctx, sums: newFileSums(len(archives))}
 	if err := r.chain(archives); err != nil {
 		return nil, err
 	}
@@ -65,9 +64,9 @@ type reader struct {
 	tree      *tree       // nil when only verifying checksums
 	queue     *writeQueue // makes all changes to tree
 	result    *Result
-	sums      map[string]sum // checksums of the current regular files
-	partial   bool           // the full archive was not read
-	listed    int            // checksums that the current archive has listed so far
+	sums      *fileSums // checksums of the current regular files
+	partial   bool      // the full archive was not read
+	listed    int       // checksums that the current archive has listed so far
 	buf       []byte
 	sourceErr error // error from the underlying reader
 }
@@ -122,8 +121,8 @@ func (r *reader) archive(from io.Reader) error {
 			if err := r.compare(in); err != nil {
 				return r.classify(err)
 			}
-			if r.listed < len(r.sums) {
-				return damaged("%d files have no checksum", len(r.sums)-r.listed)
+			if r.listed < r.sums.len() {
+				return damaged("%d files have no checksum", r.sums.len()-r.listed)
 			}
 			return r.checkTrailer(in.Reader, zr)
 		case h.Name == sparseSumsFile, h.Name == blockSumsFile:
@@ -225,7 +224,7 @@ func (r *reader) delete(in io.Reader) error {
 	if err != nil || len(deleted) == 0 {
 		return err
 	}
-	maps.DeleteFunc(r.sums, func(name string, _ sum) bool { return covers(deleted, name) })
+	r.sums.removeTrees(deleted)
 	return nil
 }
 
@@ -252,7 +251,7 @@ func (r *reader) file(h *tar.Header, in *tarReader) error {
 	if name != "." {
 		r.result.Files++
 	}
-	delete(r.sums, name)
+	r.sums.remove(name)
 	switch h.Typeflag {
 	case tar.TypeReg:
 		return in.regular(h, func(c *content) error { return r.regular(name, h, c) })
@@ -261,9 +260,9 @@ func (r *reader) file(h *tar.Header, in *tarReader) error {
 		if err != nil {
 			return err
 		}
-		data, ok := r.sums[target]
+		data, ok := r.sums.get(target)
 		if ok {
-			r.sums[name] = data
+			r.sums.set(name, data)
 		} else if !r.partial {
 			return damaged("hard link to missing file %s", disk.QuotePath(target))
 		}
@@ -285,8 +284,9 @@ func (r *reader) regular(name string, h *tar.Header, c *content) error {
 	if r.buf == nil {
 		r.buf = make([]byte, 256<<10)
 	}
-	fill := func(write func([]byte, int64) error) (err error) {
-		r.sums[name], err = c.copy(r.ctx, r.buf, write)
+	fill := func(write func([]byte, int64) error) error {
+		checksum, err := c.copy(r.ctx, r.buf, write)
+		r.sums.set(name, shorten(checksum))
 		return err
 	}
 	if r.tree == nil {
@@ -311,9 +311,9 @@ func (r *reader) regular(name string, h *tar.Header, c *content) error {
 func (r *reader) compare(in io.Reader) error {
 	return readSums(in, func(name string, want sum) error {
 		r.listed++
-		if got, ok := r.sums[name]; !ok && !r.partial {
+		if got, ok := r.sums.get(name); !ok && !r.partial {
 			return damaged("%s is missing", disk.QuotePath(name))
-		} else if ok && got != want {
+		} else if ok && got != shorten(want) {
 			return damaged("checksum mismatch for %s", disk.QuotePath(name))
 		}
 		return nil

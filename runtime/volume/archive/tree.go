@@ -12,6 +12,7 @@ import (
 	"slices"
 	"strings"
 	"time"
+	"unsafe"
 
 	"golang.org/x/sys/unix"
 
@@ -195,8 +196,9 @@ func (t *tree) finishFile(h *tar.Header) error {
 	if f.end != h.Size {
 		truncateErr = unix.Ftruncate(f.fd, h.Size)
 	}
+	finished := truncateErr == nil && f.finishPlain(h)
 	closeErr := unix.Close(f.fd)
-	if err := errors.Join(truncateErr, closeErr); err != nil {
+	if err := errors.Join(truncateErr, closeErr); err != nil || finished {
 		return localErr("write", f.name, err)
 	}
 
@@ -205,6 +207,42 @@ func (t *tree) finishFile(h *tar.Header) error {
 		return err
 	}
 	return t.finish(dirFD, base, f.name, h)
+}
+
+// finishPlain is a faster tree.finish for most files, which saves three lookups of the name. It reports false
+// if that is still needed, also to report an error.
+func (f *newFile) finishPlain(h *tar.Header) bool {
+	seconds := h.ModTime.Unix()
+	if hasAttributes(h) || seconds < 0 || seconds > math.MaxInt32 {
+		return false
+	}
+
+	var st unix.Stat_t
+	if unix.Fstat(f.fd, &st) != nil {
+		return false
+	}
+	hasOwner := int(st.Uid) == h.Uid && int(st.Gid) == h.Gid
+	if !hasOwner && unix.Fchown(f.fd, h.Uid, h.Gid) != nil {
+		return false
+	}
+	if unix.Fchmod(f.fd, uint32(h.Mode&0o7777)) != nil {
+		return false
+	}
+
+	// A null path selects the descriptor, as in futimens, which package unix lacks.
+	modified := unix.NsecToTimespec(h.ModTime.UnixNano())
+	times := [2]unix.Timespec{modified, modified}
+	_, _, errno := unix.Syscall6(unix.SYS_UTIMENSAT, uintptr(f.fd), 0, uintptr(unsafe.Pointer(&times)), 0, 0, 0)
+	return errno == 0
+}
+
+func hasAttributes(h *tar.Header) bool {
+	for key := range h.PAXRecords {
+		if strings.HasPrefix(key, attributePrefix) {
+			return true
+		}
+	}
+	return false
 }
 
 // holeSize is the smallest run of zeros that becomes a hole.
@@ -260,6 +298,9 @@ var fileTypes = map[byte]uint32{tar.TypeFifo: unix.S_IFIFO, tar.TypeChar: unix.S
 
 func (t *tree) special(name string, h *tar.Header) error {
 	if h.Typeflag == tar.TypeDir {
+		if !hasAttributes(h) {
+			h.PAXRecords = nil // the header is kept until the end, and they take most of its memory
+		}
 		t.dirs[name] = h
 		if name == "." {
 			return nil
