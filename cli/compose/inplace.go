@@ -333,6 +333,7 @@ func (c *converter) pin(spec *corev1.PodSpec, t placedTemplate) {
 
 	if other := spec.NodeSelector[hostnameLabel]; t.mounts.OwnNode && other != node {
 		c.refuse(t.at, "remove the constraint, or use a named volume", "the service must run on node %s, but its bind mounts are on node %s", other, node)
+		c.localRefusals++ // the first pass does not know which nodes have been replaced
 		return
 	}
 	if spec.NodeSelector == nil {

@@ -45,6 +45,8 @@ func TestDigestsBelongToTheProject(t *testing.T) {
 		"earlier image pull":    "publish 1; shop 1; pull 1; publish 2; shop 2 ci pull; shop 2",
 		"periodic pull":         "publish 1; shop 1 daily; wait 25; shop 1 daily; publish 2; bank 2 daily; shop 1 daily; wait 25; publish 3; bank 3 daily; shop 3 daily",
 		"push":                  "push 1; shop 1; push 2; shop 2; roll-back 1; shop 2; undo 1; shop 1; push 2; shop 2",
+		"restored undo":         "push 1; shop 1; push 2; shop 2; undo 1; restore 1; shop 1; shop 1; bank 2; push 2; shop 2",
+		"restored build":        "shop 1 build; shop 2 build; undo 1; restore 1; shop 1; shop 3 build; shop 3",
 		"forgotten undo":        "push 1; shop 1; push 2; shop 2; undo 1" + strings.Repeat("; shop 1", release.MaxReleases+1),
 		"build":                 "shop 1 build; bank 2 build; shop 1; shop 3 build; bank 2; push 4; bank 4",
 		"build beside CI's":     "shop 1 ci build; bank 2 build; shop 1; shop 3 build",
@@ -152,6 +154,11 @@ func (p *projects) step(step string) {
 		p.pull(n)
 	case "undo":
 		p.record("shop", release.ByUndo, n)
+	case "restore": // a backup has no history
+		delete(p.histories, "shop")
+		p.record("shop", release.Found, n)
+		saved := []*object.Image{object.ImageOf(p.w.Consensus.Store(), "app:latest")}
+		p.must(p.w.Server.KeepRestoredDigests(p.w.T.Context(), "shop", saved))
 	case "worker":
 		p.w.Put(deployment("shop", "worker", n))
 	case "roll-back":

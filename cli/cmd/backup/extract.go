@@ -40,10 +40,11 @@ var clusterOnlyFlags = []string{"into", "allow-egress", "skip-existing", "dry-ru
 func parseExtractOptions(c *cli.Context) (*extractOptions, error) {
 	const example = "for example, --path ./data/wiki.db --to ., or --path data:uploads/logo.png --to ."
 	opt := &extractOptions{quiet: c.Bool("quiet")}
-	claim, name, _ := strings.Cut(c.String("path"), ":")
+	var claim, name string
 	if isUserPath(c.String("path")) {
 		opt.userPath = c.String("path")
-		claim, name = "", ""
+	} else {
+		claim, name, _ = strings.Cut(c.String("path"), ":")
 	}
 
 	switch {

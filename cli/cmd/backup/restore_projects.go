@@ -114,7 +114,8 @@ func (r *projectResult) String() string {
 func (r *clusterRestore) waitByNamespace(ctx context.Context, w wait.Waiter, objects []*skeinv1.Applied) (failed []string, _ error) {
 	byNamespace := map[string][]*skeinv1.Applied{}
 	for _, a := range objects {
-		if namespace := a.GetObject().GetNamespace(); a.GetAwaitable() {
+		if a.GetAwaitable() {
+			namespace := a.GetObject().GetNamespace()
 			byNamespace[namespace] = append(byNamespace[namespace], a)
 		}
 	}
