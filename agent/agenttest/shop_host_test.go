@@ -270,3 +270,26 @@ func (a fileArchives) Snapshot(ctx context.Context, members []replication.Member
 		return use(ctx, snapshots)
 	})
 }
+
+// Capture reads copies of the volumes, which need no freeze.
+func (a fileArchives) Capture(
+	ctx context.Context, members []replication.Member, dst []replication.Destination,
+) (capture *replication.Capture, at time.Time, err error) {
+	err = a.Snapshot(ctx, members, func(ctx context.Context, snapshots []backup.Snapshot) error {
+		return a.inTempDir(func(root string) error {
+			for i, member := range members {
+				if err := moveToStore(snapshots[i].Dir, root, member); err != nil {
+					return err
+				}
+			}
+
+			capture, err = replication.Open(root).Capture(ctx, members, dst)
+			if err != nil {
+				return err
+			}
+			at, err = capture.Finish(ctx, func(ctx context.Context, read func(context.Context) error) error { return read(ctx) })
+			return err
+		})
+	})
+	return capture, at, err
+}
