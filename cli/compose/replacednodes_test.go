@@ -35,7 +35,9 @@ func TestReplacedNodeChangesOnlyTheSelectors(t *testing.T) {
 
 		var text strings.Builder
 		for _, d := range documents {
-			text.Write(d.Text)
+			if d.Object != "namespace/shop" { // it names the temporary directory
+				text.Write(d.Text)
+			}
 		}
 		return text.String()
 	}
