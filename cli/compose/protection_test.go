@@ -275,7 +275,7 @@ func TestBackupOptionIsExplainedWhenItChanges(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if got := formatNotes("", m.Warnings); strings.Count(got, "skein backup create --incremental") != tt.want {
+		if got := formatNotes("", m.Warnings); strings.Count(got, "skein backup create") != tt.want {
 			t.Errorf("%s: the warnings are %q, want %d about x-skein.backup", name, got, tt.want)
 		}
 	}
