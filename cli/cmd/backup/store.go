@@ -32,10 +32,10 @@ type backupLocation struct {
 	recordsOnly bool
 }
 
-// ParallelUploads implements clusterbackup.DistantStore.
-func (location *backupLocation) ParallelUploads() int {
+// Parallelism implements clusterbackup.DistantStore.
+func (location *backupLocation) Parallelism() int {
 	if distant, ok := location.Store.(clusterbackup.DistantStore); ok {
-		return distant.ParallelUploads()
+		return distant.Parallelism()
 	}
 	return 1
 }

@@ -186,7 +186,7 @@ func (c *collector) garbage(l *listing) (garbage []setEntry) {
 
 // remove deletes the files that match, except those that Object Lock still protects.
 func (c *collector) remove(ctx context.Context, files []setEntry, match func(setEntry) bool) error {
-	return forEach(ctx, files, func(ctx context.Context, f setEntry) error {
+	return forEachSmall(ctx, c.store, files, func(ctx context.Context, f setEntry) error {
 		if !match(f) {
 			return nil
 		}

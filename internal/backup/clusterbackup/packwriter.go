@@ -111,7 +111,7 @@ func (w *packWriter) written() int64 {
 }
 
 func (w *packWriter) startUpload(ctx context.Context) error {
-	if w.waitUntil(w.parallelUploads()-1) != nil || w.builder.count == 0 {
+	if w.waitUntil(parallelism(w.store)-1) != nil || w.builder.count == 0 {
 		return w.err
 	}
 	data := w.builder.size
@@ -130,13 +130,6 @@ func (w *packWriter) startUpload(ctx context.Context) error {
 	w.uploads = append(w.uploads, u)
 	go func() { u.done <- w.upload(ctx, p.name, u.sealed.Bytes(), index) }()
 	return nil
-}
-
-func (w *packWriter) parallelUploads() int {
-	if distant, ok := w.store.(DistantStore); ok {
-		return distant.ParallelUploads()
-	}
-	return 1
 }
 
 // upload stores a pack and reads it back. The index then makes it available to other backups.

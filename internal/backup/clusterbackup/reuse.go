@@ -147,7 +147,7 @@ func (w *packWriter) loadKnown(ctx context.Context, l *listing, namespace string
 	earlier := base.reusableEarlier(slices.Sorted(slices.Values(slices.Concat(kept, newer))))
 	var mu sync.Mutex
 	for _, names := range [][]string{kept, newer, earlier} { // the first pack with a block is used
-		err := forEach(ctx, names, func(ctx context.Context, name string) error {
+		err := forEachSmall(ctx, w.store, names, func(ctx context.Context, name string) error {
 			frames, err := w.readIndex(ctx, files, name, base.finished)
 			if len(frames) > 0 {
 				mu.Lock()

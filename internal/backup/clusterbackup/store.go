@@ -32,8 +32,15 @@ type Store interface {
 
 // A DistantStore is a Store whose requests take several round trips.
 type DistantStore interface {
-	// ParallelUploads returns how many packs must be on their way to keep the connection busy.
-	ParallelUploads() int
+	// Parallelism returns how many times the usual number of requests keep the connection busy.
+	Parallelism() int
+}
+
+func parallelism(store Store) int {
+	if distant, ok := store.(DistantStore); ok {
+		return distant.Parallelism()
+	}
+	return 1
 }
 
 // An Entry is a file in a Store.
@@ -48,8 +55,17 @@ const parallel = 8
 
 // forEach calls f for the items concurrently, until it fails or ctx is canceled.
 func forEach[T any](ctx context.Context, items []T, f func(context.Context, T) error) error {
+	return forEachUpTo(ctx, parallel, items, f)
+}
+
+// forEachSmall is forEach for requests that transfer little data, so that round trips dominate their time.
+func forEachSmall[T any](ctx context.Context, store Store, items []T, f func(context.Context, T) error) error {
+	return forEachUpTo(ctx, parallel*parallelism(store), items, f)
+}
+
+func forEachUpTo[T any](ctx context.Context, limit int, items []T, f func(context.Context, T) error) error {
 	group, running := errgroup.WithContext(ctx)
-	group.SetLimit(parallel)
+	group.SetLimit(limit)
 	for _, item := range items {
 		if running.Err() != nil {
 			break

@@ -180,10 +180,10 @@ func BenchmarkDistantServer(b *testing.B) {
 	storetest.Put(b, store, storetest.Pack, pack)
 
 	inParallel := func(b *testing.B, op func() error) {
-		b.SetBytes(int64(len(pack) * store.ParallelUploads()))
+		b.SetBytes(int64(len(pack) * store.Parallelism()))
 		for b.Loop() {
 			var group errgroup.Group
-			for range store.ParallelUploads() {
+			for range store.Parallelism() {
 				group.Go(op)
 			}
 			must(b, group.Wait())

@@ -65,9 +65,25 @@ type reader struct {
 
 type chunk struct {
 	done   chan struct{}
-	buf    *[chunkSize]byte
+	buf    []byte
 	unread []byte
 	err    error // io.EOF if the file ends in this chunk
+}
+
+func newChunk(length int64) *chunk {
+	c := &chunk{done: make(chan struct{})}
+	if length == chunkSize {
+		c.buf = chunkBuffers.Get().(*[chunkSize]byte)[:]
+	} else {
+		c.buf = make([]byte, length)
+	}
+	return c
+}
+
+func (c *chunk) release() {
+	if len(c.buf) == chunkSize {
+		chunkBuffers.Put((*[chunkSize]byte)(c.buf))
+	}
 }
 
 // fileIn returns the file, and opens it again if the connection was replaced.
@@ -108,7 +124,7 @@ func (r *reader) Read(b []byte) (int, error) {
 			return 0, c.err
 		}
 		r.pending = r.pending[1:]
-		chunkBuffers.Put(c.buf)
+		c.release()
 	}
 }
 
@@ -127,14 +143,14 @@ func (r *reader) fillQueue() {
 }
 
 func (r *reader) request(length int64) {
-	c := &chunk{done: make(chan struct{}), buf: chunkBuffers.Get().(*[chunkSize]byte)}
+	c := newChunk(length)
 	offset := r.next
 	r.next += length
 	r.pending = append(r.pending, c)
 
 	r.requests.Go(func() {
 		defer close(c.done)
-		c.unread, c.err = r.readAt(c.buf[:length], offset)
+		c.unread, c.err = r.readAt(c.buf, offset)
 	})
 }
 
@@ -171,7 +187,7 @@ func (r *reader) Close() error {
 		r.requests.Wait()
 		r.cancel()
 		for _, c := range pending {
-			chunkBuffers.Put(c.buf)
+			c.release()
 		}
 		_ = r.session.run(context.WithoutCancel(r.ctx), r.file.Close) // nothing was written
 	}()

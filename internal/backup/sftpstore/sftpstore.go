@@ -63,8 +63,8 @@ func (s *Store) Close() {
 	}
 }
 
-// ParallelUploads implements clusterbackup.DistantStore.
-func (s *Store) ParallelUploads() int { return 4 }
+// Parallelism implements clusterbackup.DistantStore.
+func (s *Store) Parallelism() int { return 4 }
 
 func (s *Store) path(name string) string { return path.Join(s.cfg.Location.Path, name) }
 
