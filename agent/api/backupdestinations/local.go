@@ -38,13 +38,10 @@ func (n *localNode) inspect(ctx context.Context, path string, dataPaths []string
 
 func (n *localNode) mark(ctx context.Context, path string, expectBackups bool) error {
 	return guardVoid(ctx, n, path, func(*watchdog) error {
-		if _, err := markeddir.Open(path); !errors.Is(err, clusterbackup.ErrUnmarked) {
-			return err
-		}
 		if err := n.checkPath(path); err != nil {
 			return err
 		}
-		return clusterbackup.Mark(ctx, clusterbackup.Dir(path), expectBackups)
+		return markeddir.Mark(ctx, path, expectBackups)
 	})
 }
 

@@ -119,7 +119,7 @@ func sendChunks(r io.Reader, send func(chunk []byte) error) error {
 				return err
 			}
 		}
-		if err == io.EOF { //nolint:errorlint // a wrapped EOF is a failure
+		if err == io.EOF { // a wrapped EOF is a failure
 			return nil
 		}
 		if err != nil {

@@ -22,7 +22,8 @@ type Store interface {
 	// Put stores a file completely or not at all. sizeHint is its estimated size.
 	Put(ctx context.Context, name string, r io.Reader, sizeHint int64) error
 	Open(ctx context.Context, name string) (io.ReadCloser, error)
-	// OpenRange reads at most length bytes, starting at offset. length is positive.
+	// OpenRange reads at most length bytes, starting at offset. length is positive. If the file ends
+	// before that, the error is io.EOF or matches io.ErrUnexpectedEOF.
 	OpenRange(ctx context.Context, name string, offset, length int64) (io.ReadCloser, error)
 	// List returns the files of all backups, and then the packs. It may include other files.
 	List(ctx context.Context) ([]Entry, error)

@@ -89,11 +89,12 @@ func TestFullDisk(t *testing.T) {
 }
 
 func TestFilesBelongToTheOwnerOfTheDirectory(t *testing.T) {
-	dir := markAndOpen(t, t.TempDir())
-	must(t, os.Chown(dir.Path, 1000, 1001))
+	path := t.TempDir()
+	must(t, os.Chown(path, 1000, 1001))
+	dir := markAndOpen(t, path)
 	storetest.Put(t, dir, storetest.Pack, nil)
 
-	for name := storetest.Pack; name != "."; name = filepath.Dir(name) {
+	for _, name := range append(clusterbackup.EmptiedDirs(storetest.Pack), storetest.Pack, clusterbackup.MarkFile) {
 		var st unix.Stat_t
 		must(t, unix.Lstat(filepath.Join(dir.Path, name), &st))
 		if st.Uid != 1000 || st.Gid != 1001 {

@@ -34,8 +34,26 @@ func Open(path string) (Dir, error) {
 	if err != nil {
 		return Dir{}, err
 	}
-	root.Close()
+	release(root)
 	return Dir{Path: path, MarkID: id}, nil
+}
+
+// Mark is clusterbackup.Mark for a directory.
+func Mark(ctx context.Context, path string, expectBackups bool) error {
+	if _, err := Open(path); !errors.Is(err, clusterbackup.ErrUnmarked) {
+		return err
+	}
+	if err := clusterbackup.Mark(ctx, clusterbackup.Dir(path), expectBackups); err != nil {
+		return err
+	}
+
+	root, _, err := openMarked(path)
+	if err != nil {
+		return err
+	}
+	defer release(root)
+	inheritOwner(root, clusterbackup.MarkFile)
+	return nil
 }
 
 func openMarked(path string) (_ *os.Root, id string, _ error) {
@@ -44,13 +62,17 @@ func openMarked(path string) (_ *os.Root, id string, _ error) {
 		if id, err = readMark(root); err == nil {
 			return root, id, nil
 		}
-		root.Close()
+		release(root)
 	}
 
 	if errors.Is(err, fs.ErrNotExist) {
 		err = clusterbackup.ErrUnmarked
 	}
 	return nil, "", fmt.Errorf("%s: %w", path, err)
+}
+
+func release(root *os.Root) {
+	_ = root.Close() // no writes are pending
 }
 
 func readMark(root *os.Root) (string, error) {
@@ -68,7 +90,7 @@ func (d Dir) openRoot() (*os.Root, error) {
 		return nil, err
 	}
 	if id != d.MarkID {
-		root.Close()
+		release(root)
 		return nil, fmt.Errorf("%s: %w", d.Path, clusterbackup.ErrOtherDisk)
 	}
 	return root, nil
@@ -115,7 +137,7 @@ func (d Dir) open(name string) (*os.File, error) {
 	if err != nil {
 		return nil, err
 	}
-	defer root.Close()
+	defer release(root)
 	return openRegular(root, name)
 }
 
@@ -146,7 +168,7 @@ func (d Dir) List(ctx context.Context) ([]clusterbackup.Entry, error) {
 	if err != nil {
 		return nil, err
 	}
-	defer root.Close()
+	defer release(root)
 
 	return clusterbackup.ListDirs(ctx, func(_ context.Context, dir string, match func(string) bool) ([]fs.FileInfo, error) {
 		if match == nil {
@@ -182,7 +204,7 @@ func (d Dir) Remove(_ context.Context, name string) error {
 	if err != nil {
 		return err
 	}
-	defer root.Close()
+	defer release(root)
 
 	dir := path.Dir(name)
 	if err = checkDirs(root, dir); err == nil {

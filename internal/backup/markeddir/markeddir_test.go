@@ -21,7 +21,7 @@ func must(t *testing.T, err error) {
 
 func markAndOpen(t *testing.T, path string) Dir {
 	t.Helper()
-	must(t, clusterbackup.Mark(t.Context(), clusterbackup.Dir(path), false))
+	must(t, Mark(t.Context(), path, false))
 	dir, err := Open(path)
 	must(t, err)
 	return dir

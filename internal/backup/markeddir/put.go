@@ -33,7 +33,7 @@ func (d Dir) Put(_ context.Context, name string, r io.Reader, _ int64) error {
 	if err != nil {
 		return err
 	}
-	defer root.Close()
+	defer release(root)
 
 	err = d.put(root, name, r)
 	if errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT) {

@@ -122,7 +122,7 @@ func (l Login) connect(ctx context.Context) (_ io.ReadWriteCloser, seen HostKey,
 	client := ssh.NewClient(conn, channels, requests)
 	stream, err := startSubsystem(client)
 	if err != nil {
-		client.Close()
+		tcp.Close()
 		return nil, seen, fmt.Errorf("start SFTP: %v", err) //nolint:errorlint // as above
 	}
 	return stream, seen, nil

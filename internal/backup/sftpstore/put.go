@@ -87,7 +87,7 @@ func (c contextReader) Read(b []byte) (int, error) {
 		return 0, err
 	}
 	n, err := c.r.Read(b)
-	if err != io.EOF && errors.Is(err, io.EOF) { //nolint:errorlint // the difference matters
+	if err != io.EOF && errors.Is(err, io.EOF) {
 		return n, errors.New(err.Error())
 	}
 	return n, err

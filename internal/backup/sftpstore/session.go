@@ -49,7 +49,7 @@ func newSession(ctx context.Context, conn io.ReadWriteCloser, maxIdle time.Durat
 		return err
 	})
 	if err != nil {
-		s.Close()
+		s.abort()
 		if failure := s.failure.Load(); failure != nil && !errors.Is(*failure, io.EOF) {
 			return nil, *failure // a Dialer may finish its login in the first Read
 		}
@@ -81,16 +81,21 @@ func (s *session) fail(err error) error {
 	if !s.closed.Load() {
 		s.failure.CompareAndSwap(nil, &err)
 	}
-	s.Close()
+	s.abort()
 	return ErrConnectionLost
 }
 
-// Close fails all requests.
+// Close completes the stream that the library requires.
 func (s *session) Close() error {
+	s.abort()
+	return nil
+}
+
+// abort closes the connection, and so fails all requests.
+func (s *session) abort() {
 	if !s.closed.Swap(true) {
 		s.conn.Close()
 	}
-	return nil
 }
 
 // run calls op, which uses the connection. It returns ErrConnectionLost if op has failed with the session.
@@ -104,7 +109,7 @@ func (s *session) run(ctx context.Context, op func() error) error {
 		select {
 		case <-done:
 		case <-time.After(cancelGrace):
-			s.Close()
+			s.abort()
 		}
 	})()
 
@@ -140,7 +145,7 @@ func (s *session) watchForStall() {
 		switch {
 		case s.running == 0 || s.stall != timer:
 		case s.received.Load() == before:
-			s.Close()
+			s.abort()
 		default:
 			s.watchForStall()
 		}
@@ -158,6 +163,6 @@ func (s *session) end() {
 	}
 	s.stall.Stop()
 	if s.maxIdle > 0 {
-		s.idle = time.AfterFunc(s.maxIdle, func() { s.Close() })
+		s.idle = time.AfterFunc(s.maxIdle, func() { s.abort() })
 	}
 }

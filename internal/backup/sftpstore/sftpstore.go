@@ -59,7 +59,7 @@ func (s *Store) RequireMark() { s.marked.Store(true) }
 // Close closes the connection. A later operation opens another.
 func (s *Store) Close() {
 	if current := s.current.Load(); current != nil {
-		current.Close()
+		current.abort()
 	}
 }
 
@@ -192,12 +192,15 @@ func (s *Store) Remove(ctx context.Context, name string) error {
 		if err := session.client.Remove(s.path(name)); err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return fmt.Errorf("remove %s: %w", name, err)
 		}
-
-		for _, dir := range clusterbackup.EmptiedDirs(name) {
-			if session.client.RemoveDirectory(s.path(dir)) != nil { // other files remain
-				break
-			}
-		}
+		s.removeEmptyDirs(session, name)
 		return nil
 	})
+}
+
+func (s *Store) removeEmptyDirs(session *session, removed string) {
+	for _, dir := range clusterbackup.EmptiedDirs(removed) {
+		if session.client.RemoveDirectory(s.path(dir)) != nil { // other files remain
+			return
+		}
+	}
 }

@@ -107,11 +107,16 @@ func testRanges(t *testing.T, store clusterbackup.Store) {
 	data := Data(size)
 	Put(t, store, Pack, data)
 
-	for _, r := range []struct{ offset, length int64 }{{0, 1}, {0, size}, {7, 100}, {1000, 4 << 20}, {size - 1, 1}, {size - 4, 1 << 20}} {
+	for _, r := range []struct{ offset, length int64 }{{0, 1}, {0, size}, {7, 100}, {5, 4 << 20}, {size - 1, 1}} {
 		got, err := readAll(store.OpenRange(t.Context(), Pack, r.offset, r.length))
-		if want := data[r.offset:min(size, r.offset+r.length)]; err != nil || !bytes.Equal(got, want) {
+		if want := data[r.offset:r.offset+r.length]; err != nil || !bytes.Equal(got, want) {
 			t.Errorf("OpenRange(%d, %d) read %d bytes (%v), want %d stored ones", r.offset, r.length, len(got), err, len(want))
 		}
+	}
+
+	got, err := readAll(store.OpenRange(t.Context(), Pack, size-4, 1<<20))
+	if !errors.Is(err, io.ErrUnexpectedEOF) && (err != nil || !bytes.Equal(got, data[size-4:])) {
+		t.Errorf("OpenRange() beyond the end read %d bytes (%v)", len(got), err)
 	}
 
 	unfinished, err := store.Open(t.Context(), Pack)
