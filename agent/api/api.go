@@ -185,6 +185,7 @@ func (s *Server) NodeHandler() http.Handler {
 	s.PathMoves.RegisterPeer(server)
 	s.HostRestores.RegisterPeer(server)
 	s.ClusterBackups.Destinations.RegisterPeer(server)
+	s.ClusterBackups.Projects.RegisterPeer(server)
 	connecthttp.Mount(mux, server, connecthttp.WithReadMaxBytes(maxMessage),
 		connecthttp.WithCompressors()) // compressing for each of 1,000 nodes would dominate the CPU cost
 

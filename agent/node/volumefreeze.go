@@ -6,6 +6,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"path"
 	"slices"
 	"strings"
 	"sync"
@@ -18,6 +19,7 @@ import (
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/core"
 	"github.com/skein-dev/skein/agent/object/storage"
+	"github.com/skein-dev/skein/internal/project/hostpaths"
 	"github.com/skein-dev/skein/runtime/container"
 )
 
@@ -33,7 +35,7 @@ func (n *Node) volumePods(ids ...string) ([]*corev1.Pod, error) {
 		if err != nil {
 			return nil, err
 		}
-		if slices.ContainsFunc(ids, func(id string) bool { return core.UsesVolume(pod, id) }) {
+		if usesAny(pod, ids) {
 			out = append(out, pod)
 		}
 	}
@@ -41,6 +43,38 @@ func (n *Node) volumePods(ids ...string) ([]*corev1.Pod, error) {
 		return cmp.Or(cmp.Compare(a.Namespace, b.Namespace), cmp.Compare(a.Name, b.Name))
 	})
 	return out, nil
+}
+
+// HasUsers reports whether a Pod of this node uses any of the volumes; see usesAny.
+func (n *Node) HasUsers(ids []string) (bool, error) {
+	pods, err := n.volumePods(ids...)
+	return len(pods) > 0, err
+}
+
+// usesAny reports whether a Pod uses one of the volumes. As in freeze.Pods, an ID may be a host path.
+func usesAny(pod *corev1.Pod, ids []string) bool {
+	if slices.ContainsFunc(ids, func(id string) bool { return !path.IsAbs(id) && core.UsesVolume(pod, id) }) {
+		return true
+	}
+	return slices.ContainsFunc(pod.Spec.Volumes, func(v corev1.Volume) bool { return writesToAny(pod, &v, ids) })
+}
+
+// writesToAny reports whether a volume lets a Pod write to one of the host paths among ids. Only agents that
+// monitor or manage the node mount its system directories, so those do not count.
+func writesToAny(pod *corev1.Pod, v *corev1.Volume, ids []string) bool {
+	if v.HostPath == nil {
+		return false
+	}
+
+	source := path.Clean(v.HostPath.Path)
+	overlaps := func(id string) bool {
+		contains := hostpaths.Within(id, source) && !hostpaths.IsSystem(source, source)
+		return path.IsAbs(id) && (contains || hostpaths.Within(source, id))
+	}
+	writes := func(m containerspec.Member) bool {
+		return slices.ContainsFunc(m.VolumeMounts, func(mount corev1.VolumeMount) bool { return mount.Name == v.Name && !mount.ReadOnly })
+	}
+	return slices.ContainsFunc(ids, overlaps) && slices.ContainsFunc(containerspec.Members(pod), writes)
 }
 
 // VolumeImages returns the images of the Pods that use a volume. The result maps each image
@@ -143,16 +177,17 @@ func (n *Node) FreezeVolumes(ctx context.Context, ids []string, timeout time.Dur
 	if len(users) == 0 {
 		err = work(ctx)
 	} else {
-		n.setFrozenUntil(users, time.Now().Add(timeout))
+		affected := n.withNeighbors(users)
+		n.setFrozenUntil(affected, time.Now().Add(timeout))
 		err = n.cfg.Driver.Freeze(ctx, users, timeout, work)
-		n.setFrozenUntil(users, time.Now())
+		n.setFrozenUntil(affected, time.Now())
 	}
 	if err != nil {
 		return err
 	}
 	current, err := n.volumeUsers(ctx, ids...)
 	for _, pod := range stopWatch() { // these may have written and exited already
-		if slices.ContainsFunc(ids, func(id string) bool { return core.UsesVolume(pod, id) }) {
+		if usesAny(pod, ids) {
 			current = append(current, string(pod.UID))
 		}
 	}
@@ -163,7 +198,29 @@ func (n *Node) FreezeVolumes(ctx context.Context, ids []string, timeout time.Dur
 }
 
 // NoteFreeze implements freeze.Meter.
-func (n *Node) NoteFreeze(ids []string, took time.Duration) { n.volumeMeter.NoteFreeze(ids, took) }
+func (n *Node) NoteFreeze(ids []string, took time.Duration) {
+	n.volumeMeter.NoteFreeze(slices.DeleteFunc(slices.Clone(ids), path.IsAbs), took)
+}
+
+// withNeighbors adds the other local Pods of their namespaces to a list of UIDs. The health check of an
+// application often needs its database.
+func (n *Node) withNeighbors(uids []string) []string {
+	rows := n.cfg.Replica.Store().List(object.KindPod, "", object.NodeIndex(n.cfg.Name))
+	namespaces := map[string]bool{}
+	for _, row := range rows {
+		if slices.Contains(uids, row.UID) {
+			namespaces[row.Key.Namespace] = true
+		}
+	}
+
+	all := slices.Clone(uids)
+	for _, row := range rows {
+		if namespaces[row.Key.Namespace] {
+			all = append(all, row.UID)
+		}
+	}
+	return all
+}
 
 // setFrozenUntil makes the Pods ignore failures of probes that start before until.
 func (n *Node) setFrozenUntil(pods []string, until time.Time) {
@@ -223,7 +280,7 @@ func (n *Node) VolumeHook(ctx context.Context, ids []string, annotation string) 
 		}
 		ran = true
 		errs = append(errs, err)
-		ids = slices.DeleteFunc(slices.Clone(ids), func(id string) bool { return core.UsesVolume(pod, id) })
+		ids = slices.DeleteFunc(slices.Clone(ids), func(id string) bool { return usesAny(pod, []string{id}) })
 	}
 	if annotation == storage.AnnotationAfterCopy && ctx.Err() == nil {
 		for _, pod := range pods {
@@ -255,6 +312,7 @@ func (n *Node) runHook(ctx context.Context, pod *corev1.Pod, name string, args [
 func mountingContainer(pod *corev1.Pod, ids []string) string {
 	names := map[string]bool{}
 	for i := range pod.Spec.Volumes {
+		names[pod.Spec.Volumes[i].Name] = writesToAny(pod, &pod.Spec.Volumes[i], ids)
 		if claim := core.ClaimOf(pod, &pod.Spec.Volumes[i]); claim != "" {
 			v, err := core.PodVolumeOf(pod, claim)
 			names[pod.Spec.Volumes[i].Name] = err == nil && slices.Contains(ids, v.ID)

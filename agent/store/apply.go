@@ -92,7 +92,7 @@ func (s *Store) mergeChange(m *manifest.Manifest) Change {
 		if err := w.Rules.Merge(ctx, w); err != nil {
 			return err
 		}
-		if dropRequiredPaths(w.Next, m) {
+		if dropPathLists(w.Next, m) {
 			w.SetNext(w.Next, manifest.Configured)
 		}
 		grant(w)

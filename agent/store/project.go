@@ -21,7 +21,7 @@ const annotationUploaded = "compose.skein.dev/uploaded"
 // marksProjectOnly reports whether m requests nothing new for the existing namespace in row, except
 // perhaps to mark it as a Compose project, and the writer may deploy to that namespace but not
 // change it. Many manifests and every converted Compose file include their namespace. The marker
-// and the required host paths affect only the namespace's own Pods and claims.
+// and the lists of host paths affect only the namespace's own Pods, claims and backups.
 func marksProjectOnly(by Writer, m *manifest.Manifest, row *state.Row) bool {
 	ns, ok := m.Object.(*corev1.Namespace)
 	if !ok || len(ns.Finalizers)+len(ns.OwnerReferences) > 0 ||
@@ -34,7 +34,9 @@ func marksProjectOnly(by Writer, m *manifest.Manifest, row *state.Row) bool {
 	}
 	annotations := maps.Clone(ns.Annotations)
 	delete(annotations, object.AnnotationProject)
-	delete(annotations, hostpaths.AnnotationRequired)
+	for _, key := range hostpaths.NamespaceAnnotations() {
+		delete(annotations, key)
+	}
 	delete(annotations, annotationUploaded)
 	return includes(old.Labels, ns.Labels) && includes(old.Annotations, annotations)
 }
@@ -56,7 +58,7 @@ func markProject(w *request.Write, m *manifest.Manifest) error {
 
 	annotations := maps.Clone(m.Object.GetAnnotations())
 	delete(annotations, annotationUploaded)
-	dropRequiredPaths(next, m)
+	dropPathLists(next, m)
 	for key, value := range annotations {
 		metav1.SetMetaDataAnnotation(&next.ObjectMeta, key, value)
 	}
@@ -69,15 +71,19 @@ func markProject(w *request.Write, m *manifest.Manifest) error {
 	return err
 }
 
-// dropRequiredPaths removes the required host paths from a namespace if m is from a Compose file that
-// has none, and reports whether it did. A merge would keep those that markProject has set.
-func dropRequiredPaths(ns object.Object, m *manifest.Manifest) bool {
+// dropPathLists removes the lists of host paths from a namespace that the Compose file of m does not have,
+// and reports whether there were any. A merge would keep those that markProject has set.
+func dropPathLists(ns object.Object, m *manifest.Manifest) (dropped bool) {
 	desired, ok := m.Object.(*corev1.Namespace)
-	if !ok || !object.IsProject(desired) || desired.Annotations[hostpaths.AnnotationRequired] != "" {
+	if !ok || !object.IsProject(desired) {
 		return false
 	}
 
-	_, had := ns.GetAnnotations()[hostpaths.AnnotationRequired]
-	delete(ns.GetAnnotations(), hostpaths.AnnotationRequired)
-	return had
+	for _, key := range hostpaths.NamespaceAnnotations() {
+		if _, had := ns.GetAnnotations()[key]; had && desired.Annotations[key] == "" {
+			delete(ns.GetAnnotations(), key)
+			dropped = true
+		}
+	}
+	return dropped
 }

@@ -30,6 +30,9 @@ func (c *converter) warnUnreadOptions() {
 			if c.hasOwnWriters(mount) {
 				read = []string{optionWriters}
 			}
+			if c.hostPathOf(mount) != "" {
+				read = append(read, optionBackup)
+			}
 			c.checkExtensions(mount.Extensions, read, "services", s.Name, "volumes", strconv.Itoa(i))
 		}
 	}

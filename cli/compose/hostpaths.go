@@ -22,14 +22,13 @@ func (c *converter) recordRequiredPaths(annotations map[string]string) {
 	var paths []string
 	for _, s := range c.allServices() {
 		for _, m := range c.ownMounts(s) {
-			options := c.project.Volumes[m.Source].DriverOpts
-			switch {
-			case m.Type == types.VolumeTypeVolume && bindsDevice(options):
-				paths = append(paths, c.devicePath(m.Source))
-			case m.Type == types.VolumeTypeBind && !c.isLocal(m) && !m.mayCreateSource():
-				paths = append(paths, c.nodePath(m.Source, m.relative, m.inHome))
+			isRequired := m.Type == types.VolumeTypeVolume || !m.mayCreateSource()
+			if name := c.hostPathOf(m); name != "" && isRequired {
+				paths = append(paths, name)
 			}
 		}
 	}
-	put(annotations, hostpaths.AnnotationRequired, hostpaths.FormatRequired(paths))
+	put(annotations, hostpaths.AnnotationRequired, hostpaths.FormatList(paths))
+	c.recordBackupChoices(annotations)
+	c.recordSources(annotations)
 }

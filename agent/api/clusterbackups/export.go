@@ -25,8 +25,9 @@ type exportMessage = skeinv1.ExportClusterResponse
 // An export sends the parts of one backup. It reports the data that it cannot read, and continues.
 type export struct {
 	*Server
-	namespace string   // empty for the whole cluster
-	exclude   []string // the patterns of the host's files to leave out
+	namespace string       // empty for the whole cluster
+	exclude   []string     // the patterns of the host's files to leave out
+	pauses    *pausePolicy // nil unless the backup is scheduled
 
 	key   *blocks.Key
 	known blocks.Index[struct{}] // the blocks that the receiver has
@@ -127,11 +128,18 @@ func (e *export) sendGroup(ctx context.Context, claim *corev1.PersistentVolumeCl
 		return err
 	}
 
-	var saved *skeinv1.SavedVolume
 	ctx, meter := backupsource.WithMeter(ctx)
+	return e.sendRead(read, meter, func(sink blocks.Sink) (*skeinv1.SavedVolume, error) {
+		return e.Projects.WriteBlocks(ctx, read.Group, e.key, sink)
+	})
+}
+
+// sendRead sends the archive that write produces as the part for a consistency group.
+func (e *export) sendRead(read *groupRead, meter *backupsource.Meter, write func(blocks.Sink) (*skeinv1.SavedVolume, error)) error {
+	var saved *skeinv1.SavedVolume
 	part := &skeinv1.ExportPart{Kind: skeinv1.ExportPartKind_EXPORT_PART_KIND_VOLUMES}
-	err = e.sendPart(part, meter, func(sink blocks.Sink, end *skeinv1.ExportPartEnd) (err error) {
-		saved, err = e.volumes.WriteBlocks(ctx, read.Group, e.key, sink)
+	err := e.sendPart(part, meter, func(sink blocks.Sink, end *skeinv1.ExportPartEnd) (err error) {
+		saved, err = write(sink)
 		if err != nil {
 			return err
 		}

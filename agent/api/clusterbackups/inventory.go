@@ -28,7 +28,11 @@ type inventory struct {
 	claims   []*corev1.PersistentVolumeClaim // claims whose data is backed up
 	warnings []string                        // about data that skein does not manage or back up
 
-	hostPaths []string           // the directories on hosts that Pods write to
+	projects   map[string]*project // by name; empty unless the cluster readsProjects
+	paths      pathRequests        // of projects
+	savedPaths map[*skeinv1.PlannedHostPath]bool
+
+	hostPaths []string           // the other directories on hosts that Pods write to
 	saved     map[state.Key]bool // the claims that have been exported
 
 	// problems lists the data that skein manages but cannot read. Its claims are also in claims.
@@ -39,7 +43,15 @@ type inventory struct {
 	// irreversible lists the trials whose earlier objects or data cannot be read.
 	irreversible []*projectop.Operation
 	// withheld lists the data of those trials that an incomplete backup omits. Its claims are not in claims.
-	withheld []*skeinv1.ExportMissing
+	withheld         []*skeinv1.ExportMissing
+	withheldProjects map[string]*skeinv1.ExportMissing // includes those without claims
+}
+
+func newInventory() *inventory {
+	return &inventory{
+		paths: pathRequests{}, savedPaths: map[*skeinv1.PlannedHostPath]bool{}, saved: map[state.Key]bool{},
+		includedTrials: map[string]string{}, withheldProjects: map[string]*skeinv1.ExportMissing{},
+	}
 }
 
 func (inv *inventory) warn(format string, args ...any) {
@@ -57,18 +69,13 @@ func (inv *inventory) addHostPath(path string, user object.Object) {
 
 // takeInventory reads the objects at one log index, and checks which data is available.
 func (s *Server) takeInventory(ctx context.Context, namespace string) (*inventory, error) {
-	inv := &inventory{saved: map[state.Key]bool{}, includedTrials: map[string]string{}}
-	everything, err := s.currentObjects(inv, namespace)
+	inv := newInventory()
+	scope, everything, err := s.scopeOf(inv, namespace)
 	if err != nil {
 		return nil, err
 	}
-	scope := everything
-	if namespace != "" {
-		scope = everything.inNamespace(namespace)
-		if scope == nil {
-			return nil, backend.NoSuchObject(&skeinv1.ObjectRef{Kind: object.KindNamespace, Name: namespace})
-		}
-	}
+
+	s.addProjects(inv, scope)
 	for _, obj := range scope {
 		if isRestorable(obj) {
 			inv.objects = append(inv.objects, obj)
@@ -81,6 +88,20 @@ func (s *Server) takeInventory(ctx context.Context, namespace string) (*inventor
 		return nil, err
 	}
 	return inv, nil
+}
+
+// scopeOf returns the objects that a backup covers, and the result of currentObjects.
+func (s *Server) scopeOf(inv *inventory, namespace string) (scope, everything objects, err error) {
+	everything, err = s.currentObjects(inv, namespace)
+	if err != nil || namespace == "" {
+		return everything, everything, err
+	}
+
+	scope = everything.inNamespace(namespace)
+	if scope == nil {
+		return nil, nil, backend.NoSuchObject(&skeinv1.ObjectRef{Kind: object.KindNamespace, Name: namespace})
+	}
+	return scope, everything, nil
 }
 
 // currentObjects returns the cluster-scoped objects, and those of one namespace or of all. It omits
@@ -153,6 +174,7 @@ func (inv *inventory) warnHostVolumes(obj object.Object) {
 	}
 	for _, v := range template.Spec.Volumes {
 		switch {
+		case v.HostPath != nil && inv.projects[obj.GetNamespace()] != nil: // see addProjects
 		case v.HostPath != nil && (isMountedReadOnly(template.Spec, v.Name) || v.HostPath.Type != nil && *v.HostPath.Type == corev1.HostPathSocket):
 			// The workload keeps no data there.
 		case v.HostPath != nil:

@@ -36,6 +36,10 @@ type failedGroup struct {
 // that they are saved as soon as possible after the objects. Like the other methods in this file, it
 // returns an error only if the receiver fails or the context ends.
 func (e *export) sendData(ctx context.Context) error {
+	if err := e.sendProjects(ctx); err != nil {
+		return err
+	}
+
 	inv := e.inv
 	failed, err := e.tryClaims(ctx, inv.claims)
 	if err != nil {

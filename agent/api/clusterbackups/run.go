@@ -32,6 +32,7 @@ func (s *Server) writeBackup(ctx context.Context, b *cluster.BackupSchedule, des
 
 	return w.Export(func(ctx context.Context, key *blocks.Key, known iter.Seq[blocks.ID], send func(*exportMessage) error) error {
 		e := &export{Server: s, namespace: b.Spec.Namespace, exclude: b.Spec.Exclude, key: key, receiver: send}
+		e.pauses = &pausePolicy{store: s.Cfg.Consensus.Store(), now: now, busy: b.Status.Gaps.Busy}
 		for id := range known {
 			e.known.Add(id, struct{}{})
 		}

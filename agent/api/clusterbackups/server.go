@@ -4,7 +4,6 @@
 package clusterbackups
 
 import (
-	"context"
 	"net/http"
 
 	"connectrpc.com/connect/v2"
@@ -12,40 +11,33 @@ import (
 	"github.com/skein-dev/skein/agent/api/backend"
 	"github.com/skein-dev/skein/agent/api/backupdestinations"
 	"github.com/skein-dev/skein/agent/api/images"
-	"github.com/skein-dev/skein/internal/backup/backupsource"
-	"github.com/skein-dev/skein/internal/backup/blocks"
+	"github.com/skein-dev/skein/agent/api/volumes"
 	"github.com/skein-dev/skein/internal/backup/s3bucket"
-	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 	"github.com/skein-dev/skein/proto/skein/v1/skeinv1connect"
 )
-
-// Volumes reads the data stored in claims, on any node.
-type Volumes interface {
-	// WriteBlocks passes the uncompressed archive of a claim's consistency group to sink.
-	WriteBlocks(ctx context.Context, group backupsource.Group, key *blocks.Key, sink blocks.Sink) (*skeinv1.SavedVolume, error)
-}
 
 // Server backs up and restores the cluster.
 type Server struct {
 	*backend.Server
 	// Destinations opens the directories and SFTP servers of schedules.
 	Destinations *backupdestinations.Server
+	// Projects reads the data of claims and host paths, on any node.
+	Projects *volumes.ProjectReader
 
 	images    *images.Server
-	volumes   Volumes
 	transport http.RoundTripper // for requests to buckets
 
 	imageBlocks refCache
 }
 
 // New returns a Server.
-func New(b *backend.Server, i *images.Server, v Volumes) *Server {
+func New(b *backend.Server, i *images.Server, v *volumes.Server) *Server {
 	transport := b.Cfg.Buckets
 	if transport == nil {
 		transport = s3bucket.RemoteTransport()
 	}
 
-	return &Server{Server: b, Destinations: backupdestinations.New(b), images: i, volumes: v, transport: transport}
+	return &Server{Server: b, Destinations: backupdestinations.New(b), images: i, Projects: &volumes.ProjectReader{Server: v}, transport: transport}
 }
 
 // Register adds the service to server.

@@ -232,6 +232,7 @@ func (inv *inventory) handleIrreversible(namespace string) error {
 // the last backup that has them.
 func (inv *inventory) withhold(missing *skeinv1.ExportMissing) {
 	namespace := missing.GetNamespace()
+	inv.withheldProjects[namespace] = missing
 	for _, claim := range inv.claims {
 		if claim.Namespace == namespace {
 			missing.Claims = append(missing.Claims, claim.Name)

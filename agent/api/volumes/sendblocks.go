@@ -19,16 +19,9 @@ const offerSize = 2 << 20
 func sendBlocks(
 	caller stream[blocksResponse, blocksRequest], compress bool, meter *backupsource.Meter, write func(blocks.Sink) (*skeinv1.SavedVolume, error),
 ) error {
-	sink := &offerSink{caller: caller, meter: meter, needed: map[blocks.ID]bool{}}
-	sink.filling.Data = make([]byte, 0, offerSize+blocks.FrameData)
-	sink.offered.Data = make([]byte, 0, offerSize+blocks.FrameData)
-	sink.out = blocks.NewBatcher(archiveChunk, func(b blocks.Batch) error {
-		return sink.send(&blocksResponse{Put: b.Put, Data: b.Data, Frames: b.Frames, Append: b.Append})
-	})
-	if compress {
-		if err := sink.out.Compress(); err != nil {
-			return err
-		}
+	sink, err := newOfferSink(caller, compress, meter)
+	if err != nil {
+		return err
 	}
 
 	saved, writeErr := write(sink)
@@ -36,7 +29,7 @@ func sendBlocks(
 	if err := cmp.Or(writeErr, offerErr); err != nil {
 		return err
 	}
-	if err := sink.offer(sink.filling); err != nil {
+	if err := sink.flush(); err != nil {
 		return err
 	}
 
@@ -56,6 +49,30 @@ type offerSink struct {
 	caller   stream[blocksResponse, blocksRequest]
 	out      *blocks.Batcher
 	needed   map[blocks.ID]bool // of the current offer
+}
+
+func newOfferSink(caller stream[blocksResponse, blocksRequest], compress bool, meter *backupsource.Meter) (*offerSink, error) {
+	sink := &offerSink{caller: caller, meter: meter, needed: map[blocks.ID]bool{}}
+	sink.filling.Data = make([]byte, 0, offerSize+blocks.FrameData)
+	sink.offered.Data = make([]byte, 0, offerSize+blocks.FrameData)
+	sink.out = blocks.NewBatcher(archiveChunk, func(b blocks.Batch) error {
+		return sink.send(&blocksResponse{Put: b.Put, Data: b.Data, Frames: b.Frames, Append: b.Append})
+	})
+	if compress {
+		return sink, sink.out.Compress()
+	}
+	return sink, nil
+}
+
+// flush sends everything that the sink has received.
+func (o *offerSink) flush() error {
+	if err := o.offering.Wait(); err != nil {
+		return err
+	}
+
+	full := o.filling
+	o.filling = full.Emptied()
+	return o.offer(full)
 }
 
 func (o *offerSink) Put(id blocks.ID, data []byte) error {

@@ -1,10 +1,9 @@
 // Package backupschedule runs the BackupSchedules of the cluster: it starts each backup when it is
 // due, retries failures, and records the outcome. It also checks the stored packs once a week. The
-// Runner does everything that involves the bucket.
+// Runner does everything that involves the destination.
 package backupschedule
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -27,6 +26,7 @@ import (
 // A Runner writes, prunes and checks the backups of a schedule. It must be safe for concurrent use.
 // See the functions of package clusterbackup for the results.
 type Runner interface {
+	DiskInspector
 	CreateBackup(ctx context.Context, b *cluster.BackupSchedule) (*clusterbackup.Record, *clusterbackup.Contents, error)
 	PruneBackups(ctx context.Context, b *cluster.BackupSchedule, latest string) (*clusterbackup.Pruned, error)
 	CheckPacks(ctx context.Context, b *cluster.BackupSchedule, cursor string, limit time.Duration) (clusterbackup.PackCheck, error)
@@ -111,6 +111,9 @@ func (s *Scheduler) sync(ctx context.Context, key state.Key) time.Duration {
 	if b.Spec.Paused {
 		return maxSleep
 	}
+	if next, ok := b.Status.Gaps.NextLongPause(b.Status.LastStart.Time); ok && next.Before(due) {
+		due = next
+	}
 	if wait := max(due.Sub(s.Now()), time.Until(s.retries[b.UID].at)); wait > 0 {
 		return wait
 	}
@@ -121,7 +124,7 @@ func (s *Scheduler) sync(ctx context.Context, key state.Key) time.Duration {
 		s.retries[b.UID] = retry{failures: failures + 1, at: time.Now().Add(min(firstRetry<<min(failures, 10), maxRetry))}
 		s.Log.Warn("cluster backup failed", "schedule", b.Name, "err", err)
 		// The event omits the error, because viewers can read Events and the error may name the
-		// bucket.
+		// destination.
 		s.Events.Eventf(controller.AboutObject(b), corev1.EventTypeWarning, "BackupFailed", "the backup failed; run \"skein backup schedules\" to see the error")
 		failure := err.Error()
 		if err := s.setStatus(ctx, b, func(status *cluster.BackupScheduleStatus) { status.Error = failure }); err != nil && ctx.Err() == nil {
@@ -156,6 +159,10 @@ func (s *Scheduler) whileScheduled(ctx context.Context, b *cluster.BackupSchedul
 func (s *Scheduler) backUp(ctx context.Context, b *cluster.BackupSchedule) error {
 	ctx, cancel := context.WithTimeoutCause(ctx, runTimeout, errTimeout)
 	defer cancel()
+	if err := s.useDisk(ctx, b); err != nil {
+		return err
+	}
+
 	start := s.Now()
 	record, contents, err := s.runner.CreateBackup(ctx, b)
 	if err != nil {
@@ -165,7 +172,7 @@ func (s *Scheduler) backUp(ctx context.Context, b *cluster.BackupSchedule) error
 		return err
 	}
 
-	gaps := gapsOf(contents)
+	gaps := gapsOf(contents, b.Status.Gaps.Busy, s.Now())
 	err = s.setStatus(ctx, b, func(status *cluster.BackupScheduleStatus) { s.recordBackup(status, record.ID, start, gaps) })
 	if err != nil {
 		return fmt.Errorf("record backup %s: %w", record.ID, err)
@@ -197,19 +204,6 @@ func (s *Scheduler) pruneAdvice(err error) string {
 			"and protect the backups with versioning and Object Lock instead"
 	}
 	return "; see the log of node " + s.Name + " for details"
-}
-
-func gapsOf(contents *clusterbackup.Contents) cluster.BackupGaps {
-	_, missing, unfrozen := contents.ClaimNames()
-	gaps := cluster.BackupGaps{MissingClaims: missing, Unfrozen: unfrozen, HostPaths: contents.HostPaths, DamagedData: contents.DamagedClaimNames()}
-	if len(contents.Missing) > 0 {
-		gaps.Reason = contents.Missing[0].Reason
-	}
-	for _, m := range contents.MissingImages {
-		gaps.MissingImages = append(gaps.MissingImages, m.Image)
-		gaps.Reason = cmp.Or(gaps.Reason, m.Reason)
-	}
-	return gaps
 }
 
 // recordBackup makes a backup that has just finished the last one.

@@ -21,16 +21,70 @@ type BackupGaps struct {
 	HostPaths []string `json:"hostPaths,omitempty"` // descriptions of host directories that Pods write to
 	// DamagedData has the claims with data that was already damaged on their volumes.
 	DamagedData []string `json:"damagedData,omitempty"`
+
+	// Omitted has the host paths of projects that are left out on purpose.
+	Omitted []OmittedPath `json:"omitted,omitempty"`
+	Split   []string      `json:"split,omitempty"` // the projects whose data is not from one instant
+	Busy    []BusyProject `json:"busy,omitempty"`
+}
+
+// An OmittedPath is a host path that a backup leaves out.
+type OmittedPath struct {
+	Path     string   `json:"path"` // with its node
+	Projects []string `json:"projects"`
+	Reason   string   `json:"reason"`
+	// Undecided means that the path is large, and the user has yet to include or exclude it.
+	Undecided bool `json:"undecided,omitempty"`
+}
+
+// A BusyProject changes its files too quickly for the usual pause of a backup.
+type BusyProject struct {
+	Namespace string `json:"namespace"`
+	// Next is when the schedule creates a backup with a longer pause.
+	Next  metav1.Time     `json:"next"`
+	Pause metav1.Duration `json:"pause,omitzero"` // of the last such backup
+}
+
+// NextLongPause returns the first BusyProject.Next after a time.
+func (g *BackupGaps) NextLongPause(after time.Time) (next time.Time, ok bool) {
+	for _, b := range g.Busy {
+		isFirst := !ok || b.Next.Time.Before(next)
+		if b.Next.After(after) && isFirst {
+			next = b.Next.Time
+			ok = true
+		}
+	}
+	return next, ok
+}
+
+// DescribeUndecided asks for a decision on the large host paths that the backup leaves out, or returns "".
+func (g *BackupGaps) DescribeUndecided() string {
+	var paths []string
+	for _, p := range g.Omitted {
+		if p.Undecided {
+			paths = append(paths, p.Path)
+		}
+	}
+	if len(paths) == 0 {
+		return ""
+	}
+	return "the last backup leaves out " + abbreviate(paths) + ` for its size; add "x-skein: {backup: true}" or "x-skein: {backup: false}" ` +
+		"to the mount in the Compose file, and apply the file"
 }
 
 // Incomplete reports whether data that skein manages could not be saved.
-func (g *BackupGaps) Incomplete() bool { return len(g.MissingClaims)+len(g.MissingImages) > 0 }
+func (g *BackupGaps) Incomplete() bool {
+	return len(g.MissingClaims)+len(g.MissingPaths)+len(g.MissingImages) > 0
+}
 
 // DescribeMissing names the data that an incomplete backup lacks.
 func (g *BackupGaps) DescribeMissing() string {
 	var parts []string
 	if len(g.MissingClaims) > 0 {
 		parts = append(parts, "the data of "+abbreviate(g.MissingClaims))
+	}
+	if len(g.MissingPaths) > 0 {
+		parts = append(parts, abbreviate(g.MissingPaths))
 	}
 	switch len(g.MissingImages) {
 	case 0:
@@ -50,10 +104,25 @@ func (g *BackupGaps) Notes() (notes []string) {
 	if len(g.Unfrozen) > 0 {
 		notes = append(notes, "the last backup read "+abbreviate(g.Unfrozen)+" without a freeze, so the files may not be from one instant")
 	}
+	if len(g.Split) > 0 {
+		notes = append(notes, "in the last backup, the services of "+abbreviate(g.Split)+" have data from different times")
+	}
+	for _, b := range g.Busy {
+		notes = append(notes, b.describe())
+	}
 	if len(g.DamagedData) > 0 {
 		notes = append(notes, "the last backup has damaged data of "+abbreviate(g.DamagedData)+"; retention keeps the last backups from before the damage")
 	}
 	return notes
+}
+
+func (b BusyProject) describe() string {
+	pause := "up to a minute"
+	if b.Pause.Duration > 0 {
+		pause = "about " + b.Pause.Round(time.Second).String()
+	}
+	return fmt.Sprintf(`project %s writes too quickly for a pause of 3s, so it is paused for %s once a day, next at %s; "skein volume mirror" removes that pause`,
+		b.Namespace, pause, b.Next.UTC().Format("2006-01-02 15:04 UTC"))
 }
 
 // DescribeDamaged describes a positive BackupScheduleStatus.Damaged.

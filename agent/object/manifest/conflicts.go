@@ -66,12 +66,12 @@ func (m *Manifest) DescribeConflicts(conflicts []ownership.Conflict, old object.
 }
 
 // isComposeAnnotation reports whether path is that of an annotation that the Compose converter
-// generates: the location of a project's files, its required host paths, or a part of a Pod template
+// generates: the location of a project's files, its lists of host paths, or a part of a Pod template
 // that Kubernetes has no field for. The user can neither omit such an annotation nor make it match,
 // so it never conflicts.
 func isComposeAnnotation(path string) bool {
-	return path == schema.Keyed("metadata.annotations", object.AnnotationProject) ||
-		path == schema.Keyed("metadata.annotations", hostpaths.AnnotationRequired) ||
+	isKey := func(key string) bool { return path == schema.Keyed("metadata.annotations", key) }
+	return isKey(object.AnnotationProject) || slices.ContainsFunc(hostpaths.NamespaceAnnotations(), isKey) ||
 		strings.HasPrefix(path, `spec.template.metadata.annotations["compose.skein.dev/`)
 }
 

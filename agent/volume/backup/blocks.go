@@ -26,7 +26,11 @@ func (b *Backups) ArchiveBlocks(
 	if err != nil {
 		return nil, fmt.Errorf("save volume %s: %w", sources[0].GetVolume(), err)
 	}
+	return b.writeGroup(w, sources, group)
+}
 
+// writeGroup appends the archive of a stored group to w.
+func (b *Backups) writeGroup(w blocks.Writer, sources []*skeinv1.BackupSource, group *storedGroup) (*skeinv1.SavedVolume, error) {
 	members := make([]grouparchive.Member, len(sources))
 	for i, src := range sources {
 		members[i] = groupMember(src, group.At)
@@ -49,8 +53,7 @@ func (b *Backups) ArchiveBlocks(
 	}
 
 	index := grouparchive.Index{Main: members[0], Others: members[1:]}
-	err = grouparchive.WriteBlocks(w, index, writeMember)
-	return saved, err
+	return saved, grouparchive.WriteBlocks(w, index, writeMember)
 }
 
 // A storedGroup is a group of volumes whose blocks are stored, but have not been appended.
@@ -65,21 +68,23 @@ type storedGroup struct {
 
 // storeGroup stores the blocks of sources[i] through writers[i]. All sources are from one point in time.
 func (b *Backups) storeGroup(ctx context.Context, sources []*skeinv1.BackupSource, writers []blocks.Writer) (*storedGroup, error) {
-	group, err := b.storeMirrored(ctx, sources, writers)
+	group, err := b.storeSnapshots(ctx, sources, writers, func(use func([]Snapshot) error) error { return b.readMirrored(ctx, sources, use) })
 	if errors.Is(err, mirror.ErrNoSnapshot) {
 		return b.storeLive(ctx, sources, writers, err)
 	}
 	return group, err
 }
 
-// storeMirrored stores the blocks of the files that have changed since the previous backup, from a
-// snapshot. It may return mirror.ErrNoSnapshot.
-func (b *Backups) storeMirrored(ctx context.Context, sources []*skeinv1.BackupSource, writers []blocks.Writer) (*storedGroup, error) {
+// storeSnapshots stores the blocks of the files that have changed since the previous backup. read passes
+// the snapshots of the sources to its argument, as readMirrored does.
+func (b *Backups) storeSnapshots(
+	ctx context.Context, sources []*skeinv1.BackupSource, writers []blocks.Writer, read func(use func([]Snapshot) error) error,
+) (*storedGroup, error) {
 	group := &storedGroup{damaged: make([]damage.Report, len(sources))}
 	stored := make([]*archive.Stored, len(sources))
 	caches := make([]*archive.Cache, len(sources))
 
-	err := b.readMirrored(ctx, sources, func(snapshots []Snapshot) (err error) {
+	err := read(func(snapshots []Snapshot) (err error) {
 		group.At = snapshots[0].At
 		for i, src := range sources {
 			caches[i] = b.openCache(ctx, src.GetVolume(), writers[i].Scheme(), snapshots[i])
@@ -114,7 +119,7 @@ func (b *Backups) storeMirrored(ctx context.Context, sources []*skeinv1.BackupSo
 }
 
 // storeLive stores the blocks of all files while the Pods use them. cause is the error of
-// storeMirrored.
+// readMirrored.
 func (b *Backups) storeLive(ctx context.Context, sources []*skeinv1.BackupSource, writers []blocks.Writer, cause error) (*storedGroup, error) {
 	builders := make([]*archive.Builder, len(sources))
 	destinations := make([]replication.Destination, len(sources))

@@ -26,11 +26,9 @@ type Mirrors interface {
 	KnownDamage(volume string) damage.Report
 }
 
-// A volume has one cache for its backups to a bucket, and one for each destination of incremental
-// cluster backups. The file of a cache is named VOLUME.cache-NAME.
+// A volume has one cache for each set of packs. The file of a cache is named VOLUME.cache-NAME.
 const (
 	cacheInfix = ".cache-"
-	chainCache = "chain"
 	maxCaches  = 5 // for each volume
 )
 
@@ -44,16 +42,17 @@ func (b *Backups) readMirrored(ctx context.Context, sources []*skeinv1.BackupSou
 		return mirror.ErrNoSnapshot
 	}
 
-	return b.cfg.Mirrors.ReadGroup(ctx, volumeIDs(volumesOf(sources)), func(views []mirror.View) error {
-		var snapshots []Snapshot
-		for _, view := range views {
-			snapshots = append(snapshots, Snapshot{
-				Dir: view.Dir, At: view.At, Bytes: view.Bytes, position: &view.Position, device: view.Device, pace: view.Pace,
-				damage: view.Damage,
-			})
-		}
-		return use(snapshots)
-	})
+	return b.cfg.Mirrors.ReadGroup(ctx, volumeIDs(volumesOf(sources)), func(views []mirror.View) error { return use(snapshotsOf(views)) })
+}
+
+func snapshotsOf(views []mirror.View) (snapshots []Snapshot) {
+	for _, view := range views {
+		snapshots = append(snapshots, Snapshot{
+			Dir: view.Dir, At: view.At, Bytes: view.Bytes, position: &view.Position, device: view.Device, pace: view.Pace,
+			damage: view.Damage,
+		})
+	}
+	return snapshots
 }
 
 // fallbackNotices returns the notices of a backup that readMirrored has refused with cause.

@@ -13,7 +13,8 @@ import (
 	"github.com/skein-dev/skein/runtime/volume/replication"
 )
 
-// Pods are the Pods of this node.
+// Pods are the Pods of this node. An ID that starts with a slash is a host path, which is used by the Pods
+// that can write to any of its files.
 type Pods interface {
 	// FreezeVolumes pauses all Pods that use any of the volumes, calls work, and resumes the Pods.
 	// The Pods are resumed after limit even if work has not returned. FreezeVolumes fails if
@@ -53,6 +54,19 @@ const afterGrace = 2 * time.Minute
 // lock that the before-copy hook took. Calls that run hooks for the same volume are serialized.
 // Otherwise the first call to finish would release that lock while the second is still reading.
 func Run(ctx context.Context, pods Pods, ids []string, read func(replication.Freezer) error) (Hooks, error) {
+	return RunPlan(ctx, pods, Plan{Hooked: ids, Frozen: ids, Limit: replication.DefaultMaxFreeze}, read)
+}
+
+// A Plan selects Pods by the IDs of the data that they use.
+type Plan struct {
+	Hooked []string      // their Pods run hooks
+	Frozen []string      // their Pods are frozen
+	Limit  time.Duration // of the freeze
+}
+
+// RunPlan is like Run, with more options.
+func RunPlan(ctx context.Context, pods Pods, plan Plan, read func(replication.Freezer) error) (Hooks, error) {
+	ids := plan.Hooked
 	unlock, err := pods.LockVolumes(ctx, ids)
 	if err != nil {
 		return Hooks{}, fmt.Errorf("wait for another copy or backup: %w", err)
@@ -69,10 +83,10 @@ func Run(ctx context.Context, pods Pods, ids []string, read func(replication.Fre
 	if err != nil {
 		err = fmt.Errorf("%s: %w", storage.AnnotationBeforeCopy, err)
 	} else {
-		err = read(freezer(pods, ids))
+		err = read(freezer(pods, plan.Frozen, plan.Limit))
 		tooSlow := errors.Is(err, replication.ErrFreeze)
 		if tooSlow {
-			noteFreeze(pods, ids, replication.DefaultMaxFreeze)
+			noteFreeze(pods, plan.Frozen, plan.Limit)
 		}
 		if tooSlow && prepared {
 			hooks.Unfrozen = true
@@ -90,9 +104,9 @@ func Run(ctx context.Context, pods Pods, ids []string, read func(replication.Fre
 }
 
 // freezer returns a Freezer for the Pods that use any of the volumes.
-func freezer(pods Pods, ids []string) replication.Freezer {
+func freezer(pods Pods, ids []string, limit time.Duration) replication.Freezer {
 	return func(ctx context.Context, work func(context.Context) error) error {
-		return pods.FreezeVolumes(ctx, ids, replication.DefaultMaxFreeze, func(ctx context.Context) error {
+		return pods.FreezeVolumes(ctx, ids, limit, func(ctx context.Context) error {
 			start := time.Now()
 			err := work(ctx)
 			noteFreeze(pods, ids, time.Since(start))

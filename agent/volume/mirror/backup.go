@@ -61,7 +61,8 @@ type backup struct {
 	supervisor *Supervisor
 	client     *client // the snapshot ends with this connection
 	request    process.Hold
-	mounts     []*mount // in the order of the request's devices
+	mounts     []*mount      // in the order of the request's devices
+	held       *process.Held // set by Take
 	pace       func()
 }
 
@@ -71,30 +72,77 @@ type backup struct {
 // As in ReadSnapshot, the results of use are valid only if ReadGroup returns nil. After
 // ErrNoSnapshot, use has not been called.
 func (s *Supervisor) ReadGroup(ctx context.Context, ids []string, use func([]View) error) error {
+	betweenHooks := func(cut Cut) error {
+		take := func(replication.Freezer) error { return cut.Take(ctx) } // it is atomic, so the Pods need not be frozen
+		hooks, err := freeze.Run(ctx, s.cfg.Hooks(), ids, take)
+		if hooks.AfterErr != nil {
+			s.log.Warn("hook failed after a backup", "volumes", ids, "err", hooks.AfterErr)
+		}
+		return err
+	}
+	return s.ReadCut(ctx, ids, betweenHooks, use)
+}
+
+// A Cut is a snapshot of several volumes that has yet to be taken.
+type Cut interface {
+	// WriteBack writes the volumes' cached data, so that Take is quick.
+	WriteBack(ctx context.Context) error
+	Take(ctx context.Context) error
+}
+
+// ReadCut is like ReadGroup, but runs no hooks. choose must take the snapshot, or return an error.
+func (s *Supervisor) ReadCut(ctx context.Context, ids []string, choose func(Cut) error, use func([]View) error) error {
 	b := s.startBackup(ids)
 	if b == nil {
 		return ErrNoSnapshot
 	}
 	defer b.finish()
 
-	var held *process.Held
-	take := func(replication.Freezer) (err error) { // the cut is atomic, so the Pods need not be frozen
-		held, err = b.take(ctx)
-		if err != nil && ctx.Err() == nil {
-			return &HoldError{Cause: err}
-		}
-		return err
-	}
-	hooks, err := freeze.Run(ctx, s.cfg.Hooks(), ids, take)
-	if hooks.AfterErr != nil {
-		s.log.Warn("hook failed after a backup", "volumes", ids, "err", hooks.AfterErr)
-	}
-	if err != nil {
+	if err := choose(b); err != nil {
 		return err
 	}
 
 	b.pace = newBackupPacer(s.busyTime()).pace
-	return b.read(ctx, held, use)
+	return b.read(ctx, b.held, use)
+}
+
+// CanSnapshot reports whether ReadCut supports a volume at present.
+func (s *Supervisor) CanSnapshot(id string) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.canSnapshot(id)
+}
+
+// canSnapshot reports whether a volume supports snapshots, and is mounted on this node. The caller holds mu.
+func (s *Supervisor) canSnapshot(id string) bool {
+	entry := s.assigned[id]
+	status := s.copies[id]
+	m := s.mounts[id]
+
+	running := s.client != nil && !s.unmounting
+	supported := entry.KeepOverwritten && status.Snapshots.Known
+	hasData := entry.Record.PrimaryNode() == s.cfg.Name && entry.Conversion.To != storage.ToMirrored
+	mounted := m != nil && m.epoch != 0 && m.epoch == status.Epoch
+	return running && supported && hasData && mounted
+}
+
+// WriteBack implements Cut.
+func (b *backup) WriteBack(ctx context.Context) error {
+	ctx, cancel := context.WithTimeoutCause(ctx, holdTimeout, errHoldTimeout)
+	defer cancel()
+	return b.awaitPrepared(ctx)
+}
+
+// Take implements Cut.
+func (b *backup) Take(ctx context.Context) (err error) {
+	b.held, err = b.take(ctx)
+	switch {
+	case err == nil:
+		return nil
+	case ctx.Err() != nil:
+		return context.Cause(ctx)
+	}
+	return &HoldError{Cause: err}
 }
 
 // startBackup returns nil unless all volumes support snapshots, and are mounted on this node.
@@ -108,19 +156,12 @@ func (s *Supervisor) startBackup(ids []string) *backup {
 
 	b := &backup{supervisor: s, client: s.client, request: process.Hold{ID: mirrorstate.BackupPrefix + rand.Text()}}
 	for _, id := range ids {
-		entry := s.assigned[id]
-		status := s.copies[id]
-		m := s.mounts[id]
-
-		supported := entry.KeepOverwritten && status.Snapshots.Known
-		hasData := entry.Record.PrimaryNode() == s.cfg.Name && entry.Conversion.To != storage.ToMirrored
-		mounted := m != nil && m.epoch != 0 && m.epoch == status.Epoch
-		if !supported || !hasData || !mounted {
+		if !s.canSnapshot(id) {
 			return nil
 		}
 
-		b.request.Devices = append(b.request.Devices, process.DeviceRef{Volume: id, Epoch: status.Epoch})
-		b.mounts = append(b.mounts, m)
+		b.request.Devices = append(b.request.Devices, process.DeviceRef{Volume: id, Epoch: s.copies[id].Epoch})
+		b.mounts = append(b.mounts, s.mounts[id])
 	}
 
 	for _, m := range b.mounts {

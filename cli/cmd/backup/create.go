@@ -49,7 +49,7 @@ skein backup create s3://bucket/skein --recipient age1…`,
 		Flags: append([]cli.Flag{
 			encryption.PassphraseFlag("to encrypt the backup with; keep a copy outside the cluster"),
 			&cli.StringSliceFlag{Name: "recipient", Usage: "encrypt the backup to the age public `KEY`; may be repeated"},
-			&cli.BoolFlag{Name: "incremental", Usage: "has no effect, because every backup is incremental", Hidden: true},
+			&cli.BoolFlag{Name: "incremental", Usage: "has no effect, because every backup is incremental"},
 			&cli.StringSliceFlag{Name: "exclude", KeepSpace: true, Usage: "leave out the files in host paths that match `PATTERN`, as in restic; may be repeated"},
 			&cli.BoolFlag{Name: "quiet", Aliases: []string{"q"}, Usage: "print only the backup's ID"},
 		}, scheduleFlags()...),
@@ -151,6 +151,7 @@ func createClusterBackup(s *cmdutil.Session, c *cli.Context) error {
 	if c.Bool("quiet") {
 		fmt.Fprintln(s.Stdout, record.ID)
 	} else {
+		printOmitted(s, contents)
 		fmt.Fprintf(s.Text(), "%s of %s created in %s: %s, %s\n", backupName(record), backupScope(record.Namespace), location.name, backupSummary(contents), backupSize(record))
 	}
 	return reportMarks(c.Context, s, location, record, contents, missingHint(contents))

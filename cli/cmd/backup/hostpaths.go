@@ -3,12 +3,15 @@ package backup
 import (
 	"fmt"
 	"slices"
+	"strings"
+	"time"
 
 	"github.com/urfave/cli/v2"
 
 	"github.com/skein-dev/skein/cli/internal/client"
 	"github.com/skein-dev/skein/cli/internal/cmdutil"
 	"github.com/skein-dev/skein/cli/internal/textutil"
+	"github.com/skein-dev/skein/internal/backup/clusterbackup"
 	"github.com/skein-dev/skein/internal/text/bytesize"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
@@ -37,4 +40,48 @@ func printHostPaths(s *cmdutil.Session, c *cli.Context, cluster *client.Cluster,
 		}
 		s.Warn([]string{"the schedule " + text + "; " + p.GetHint()})
 	}
+}
+
+// projectWarnings describes the data of projects that a backup has from several instants, or leaves out
+// until the user decides.
+func projectWarnings(contents *clusterbackup.Contents) (warnings []string) {
+	for _, instant := range contents.SplitProjects() {
+		warnings = append(warnings, "the services of project "+instant.Namespace+" have data from different times: "+instant.Split)
+	}
+	if paths := contents.UnfrozenPaths(); len(paths) > 0 {
+		warnings = append(warnings, "not frozen: "+strings.Join(paths, ", ")+": the Pods could change the files while they were read")
+	}
+	for _, p := range contents.OmittedPaths {
+		if p.Undecided {
+			warnings = append(warnings, "left out: "+p.String()+": "+p.Reason+"; "+p.Hint)
+		}
+	}
+	return warnings
+}
+
+// printOmitted lists the host paths that a new backup leaves out on purpose.
+func printOmitted(s *cmdutil.Session, contents *clusterbackup.Contents) {
+	for _, p := range contents.OmittedPaths {
+		if !p.Undecided {
+			fmt.Fprintln(s.Stderr, textutil.Sanitize("left out "+p.String()+": "+p.Reason))
+		}
+	}
+}
+
+// describeLastPaths returns sentences that name the other backups with the host paths that contents lacks.
+// contents may be nil.
+func describeLastPaths(all []*clusterbackup.Listed, contents *clusterbackup.Contents, now time.Time) (notes []string) {
+	if contents == nil {
+		return nil
+	}
+
+	for _, p := range contents.MissingPaths {
+		i := slices.IndexFunc(all, func(b *clusterbackup.Listed) bool {
+			return b.Err == nil && b.Record.Cluster == contents.Cluster && slices.Contains(b.Record.Paths, b.Record.HashPath(p.Node, p.Path))
+		})
+		if i >= 0 {
+			notes = append(notes, fmt.Sprintf("the last good copy of %s is in backup %s (%s old)", p.String(), all[i].ID, textutil.Age(now.Sub(all[i].Record.Time))))
+		}
+	}
+	return notes
 }

@@ -38,6 +38,9 @@ func describeMissing(r *clusterbackup.Record, claims []string) string {
 	if len(r.Missing) > 0 {
 		missing = append(missing, cmp.Or(abbreviateClaims(claims), pluralize(len(r.Missing), "volume")))
 	}
+	if len(r.MissingPaths) > 0 {
+		missing = append(missing, pluralize(len(r.MissingPaths), "host path"))
+	}
 	if r.MissingImages > 0 {
 		missing = append(missing, pluralize(r.MissingImages, "image"))
 	}
@@ -49,6 +52,11 @@ func missingHint(contents *clusterbackup.Contents) string {
 	for _, m := range contents.Missing {
 		if m.Hint != "" {
 			return m.Hint
+		}
+	}
+	for _, p := range contents.MissingPaths {
+		if p.Hint != "" {
+			return p.Hint
 		}
 	}
 	if len(contents.MissingImages) > 0 {
@@ -71,6 +79,7 @@ func reportGaps(ctx context.Context, s *cmdutil.Session, location *backupLocatio
 	var missing, unfrozen []string
 	if contents != nil {
 		_, missing, unfrozen = contents.ClaimNames()
+		s.Warn(projectWarnings(contents))
 	}
 	if len(r.Unfrozen) > 0 {
 		s.Warn([]string{"not frozen: " + cmp.Or(strings.Join(unfrozen, ", "), pluralize(len(r.Unfrozen), "volume")) + ": the Pods could change the files while they were read"})
@@ -84,6 +93,9 @@ func reportGaps(ctx context.Context, s *cmdutil.Session, location *backupLocatio
 			claims := m.Namespace + "/" + strings.Join(m.Claims, ", "+m.Namespace+"/")
 			s.Warn([]string{"not saved: " + claims + ": " + m.Reason})
 		}
+		for _, p := range contents.MissingPaths {
+			s.Warn([]string{"not saved: " + p.String() + ": " + p.Reason})
+		}
 		for _, m := range contents.MissingImages {
 			s.Warn([]string{"not saved: " + m.Reason})
 		}
@@ -93,7 +105,8 @@ func reportGaps(ctx context.Context, s *cmdutil.Session, location *backupLocatio
 	if err != nil {
 		s.Warn([]string{"cannot look for the missing data in other backups: " + err.Error()})
 	} else {
-		for _, note := range describeLastCopies(all, r, missing, s.Now()) {
+		notes := describeLastCopies(all, r, missing, s.Now())
+		for _, note := range append(notes, describeLastPaths(all, contents, s.Now())...) {
 			fmt.Fprintln(s.Stderr, "note: "+textutil.Sanitize(note))
 		}
 	}

@@ -12,6 +12,9 @@ const Replica = ".replica"
 // backup can be repeated from a replica.
 var ErrNoRoom = errors.New("the volume's disk is too full for a temporary copy")
 
+// ErrBusy means that data could not be read at one instant within the limit of a pause.
+var ErrBusy = errors.New("the pause would be too long")
+
 // UnfrozenWarning describes a volume backup whose files were read without a freeze.
 const UnfrozenWarning = "the files changed too quickly for a freeze and were read while their Pods were running, " +
 	"so the backup is consistent only if the before-copy hook made them safe to read"

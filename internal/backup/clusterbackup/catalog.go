@@ -74,9 +74,9 @@ type summary struct {
 	Owner      Owner     `json:"owner"`
 	Time       time.Time `json:"time"`
 	Namespace  string    `json:"namespace,omitempty"`
-	Claims     []string  `json:"claims,omitzero"`   // and host paths
-	Missing    []string  `json:"missing,omitempty"` // likewise
-	Incomplete bool      `json:"incomplete,omitempty"`
+	Claims     []string  `json:"claims,omitzero"`      // and host paths
+	Missing    []string  `json:"missing,omitempty"`    // likewise
+	Incomplete bool      `json:"incomplete,omitempty"` // or split, so retention prefers others
 	Set        string    `json:"set,omitempty"`
 	Packs      bitset    `json:"packs,omitempty"`   // indexes into catalog.packs
 	Damaged    bool      `json:"damaged,omitempty"` // a file in the backup's directory
@@ -256,7 +256,7 @@ func summarize(ctx context.Context, store Store, b *Listed) (*summary, []packUse
 	s := &summary{
 		ID: b.ID, Stamp: b.stamp(), Owner: r.owner(), Time: r.Time, Namespace: r.Namespace,
 		Claims: append(slices.Clip(r.Claims), r.Paths...), Missing: slices.Concat(r.Missing, r.MissingPaths),
-		MissingImageHashes: r.MissingImageHashes, Incomplete: r.Incomplete(), Damaged: b.checkSizes() != nil || err != nil, Invalid: err != nil,
+		MissingImageHashes: r.MissingImageHashes, Incomplete: r.Incomplete() || r.Split > 0, Damaged: b.checkSizes() != nil || err != nil, Invalid: err != nil,
 		DamagedData: r.DamagedData,
 	}
 	if r.Packs != nil {

@@ -144,8 +144,7 @@ func (w *writer) receive(ctx context.Context, m *skeinv1.ExportClusterResponse) 
 	case *skeinv1.ExportClusterResponse_OmittedPath:
 		w.contents.OmittedPaths = append(w.contents.OmittedPaths, unsavedPathOf(m.OmittedPath))
 	case *skeinv1.ExportClusterResponse_Instant:
-		pause := time.Duration(m.Instant.GetPauseMs()) * time.Millisecond
-		w.contents.Instants = append(w.contents.Instants, Instant{Namespace: m.Instant.GetNamespace(), Pause: pause, Split: m.Instant.GetSplit()})
+		w.contents.Instants = append(w.contents.Instants, instantOf(m.Instant))
 	case *skeinv1.ExportClusterResponse_Waiting:
 		if w.opt.Waiting != nil {
 			w.opt.Waiting(m.Waiting)

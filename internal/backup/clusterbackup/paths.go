@@ -2,6 +2,7 @@ package clusterbackup
 
 import (
 	"slices"
+	"time"
 
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
@@ -56,8 +57,13 @@ type PathUse struct {
 }
 
 // Namespaces returns the sorted namespaces that use the path.
-func (p *SavedPath) Namespaces() (names []string) {
-	for _, use := range p.Uses {
+func (p *SavedPath) Namespaces() []string { return namespacesOf(p.Uses) }
+
+// Namespaces returns the sorted namespaces that use the path.
+func (p *UnsavedPath) Namespaces() []string { return namespacesOf(p.Uses) }
+
+func namespacesOf(uses []PathUse) (names []string) {
+	for _, use := range uses {
 		names = append(names, use.Namespace)
 	}
 	return sortedSet(names)
@@ -86,6 +92,16 @@ func (c *Contents) Paths() (paths []*SavedPath) {
 		paths = append(paths, part.Path)
 	}
 	return paths
+}
+
+// UnfrozenPaths names the host paths that were read while their Pods could change them.
+func (c *Contents) UnfrozenPaths() (names []string) {
+	for _, part := range c.Of(HostPath) {
+		if part.Unfrozen {
+			names = append(names, part.Path.String())
+		}
+	}
+	return names
 }
 
 // HashPath returns the form in which the record lists a host path. It has the form of HashClaim.
@@ -125,6 +141,14 @@ func unsavedPathOf(m *skeinv1.UnsavedHostPath) UnsavedPath {
 	return UnsavedPath{
 		Node: m.GetNode(), Path: m.GetPath(), Uses: usesOf(m.GetUses()), Reason: m.GetReason(), Hint: m.GetHint(), Undecided: m.GetUndecided(),
 	}
+}
+
+func instantOf(m *skeinv1.ProjectInstant) Instant {
+	instant := Instant{Namespace: m.GetNamespace(), Pause: time.Duration(m.GetPauseMs()) * time.Millisecond, Split: m.GetSplit(), Busy: m.GetBusy()}
+	if next := m.GetNextLongPauseUnix(); next != 0 {
+		instant.NextLongPause = time.Unix(next, 0).UTC()
+	}
+	return instant
 }
 
 func usesOf(list []*skeinv1.HostPathUse) (uses []PathUse) {

@@ -252,6 +252,10 @@ type Instant struct {
 	Pause     time.Duration `json:"pause,omitempty"` // for how long its services were frozen
 	// Split, if not empty, is why its consistency groups were read at different times.
 	Split string `json:"split,omitempty"`
+	// Busy means that its files changed too quickly for the usual pause. A schedule may then pause it for
+	// longer from NextLongPause on.
+	Busy          bool      `json:"busy,omitempty"`
+	NextLongPause time.Time `json:"nextLongPause,omitzero"`
 }
 
 // MissingData describes a consistency group that could not be saved.

@@ -21,14 +21,18 @@ const (
 	AnnotationAccept = "node.skein.dev/accept-host-paths"
 )
 
-// FormatRequired returns the value of AnnotationRequired.
-func FormatRequired(paths []string) string {
+// FormatList returns the value of an annotation that lists paths.
+func FormatList(paths []string) string {
 	return strings.Join(slices.Compact(slices.Sorted(slices.Values(paths))), "\n")
 }
 
 // Required returns the paths in the AnnotationRequired of a Namespace.
 func Required(annotations map[string]string) []string {
-	return strings.FieldsFunc(annotations[AnnotationRequired], func(r rune) bool { return r == '\n' })
+	return parseList(annotations[AnnotationRequired])
+}
+
+func parseList(text string) []string {
+	return strings.FieldsFunc(text, func(r rune) bool { return r == '\n' })
 }
 
 // Within reports whether path is dir or below it. Both must be clean.

@@ -928,12 +928,14 @@ func (*ExportClusterResponse_Instant) isExportClusterResponse_Message() {}
 
 // ProjectInstant describes how the data of a project was read.
 type ProjectInstant struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Namespace     string                 `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"`
-	PauseMs       int64                  `protobuf:"varint,2,opt,name=pause_ms,json=pauseMs,proto3" json:"pause_ms,omitempty"` // for how long its services were frozen
-	Split         string                 `protobuf:"bytes,3,opt,name=split,proto3" json:"split,omitempty"`                     // if not empty, why its consistency groups were read at different times
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	state             protoimpl.MessageState `protogen:"open.v1"`
+	Namespace         string                 `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"`
+	PauseMs           int64                  `protobuf:"varint,2,opt,name=pause_ms,json=pauseMs,proto3" json:"pause_ms,omitempty"`                                   // for how long its services were frozen
+	Split             string                 `protobuf:"bytes,3,opt,name=split,proto3" json:"split,omitempty"`                                                       // if not empty, why its consistency groups were read at different times
+	Busy              bool                   `protobuf:"varint,4,opt,name=busy,proto3" json:"busy,omitempty"`                                                        // its files changed too quickly for the usual pause
+	NextLongPauseUnix int64                  `protobuf:"varint,5,opt,name=next_long_pause_unix,json=nextLongPauseUnix,proto3" json:"next_long_pause_unix,omitempty"` // if busy, from when the schedule may pause it for longer
+	unknownFields     protoimpl.UnknownFields
+	sizeCache         protoimpl.SizeCache
 }
 
 func (x *ProjectInstant) Reset() {
@@ -985,6 +987,20 @@ func (x *ProjectInstant) GetSplit() string {
 		return x.Split
 	}
 	return ""
+}
+
+func (x *ProjectInstant) GetBusy() bool {
+	if x != nil {
+		return x.Busy
+	}
+	return false
+}
+
+func (x *ProjectInstant) GetNextLongPauseUnix() int64 {
+	if x != nil {
+		return x.NextLongPauseUnix
+	}
+	return 0
 }
 
 // ExportMissing describes a consistency group or a pushed image that could not be exported.
@@ -3221,11 +3237,13 @@ const file_skein_v1_clusterbackup_proto_rawDesc = "" +
 	"bytes_read\x18! \x01(\x03R\tbytesRead\x12\x1f\n" +
 	"\vbytes_total\x18\" \x01(\x03R\n" +
 	"bytesTotalB\t\n" +
-	"\amessage\"_\n" +
+	"\amessage\"\xa4\x01\n" +
 	"\x0eProjectInstant\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x19\n" +
 	"\bpause_ms\x18\x02 \x01(\x03R\apauseMs\x12\x14\n" +
-	"\x05split\x18\x03 \x01(\tR\x05split\"\x87\x01\n" +
+	"\x05split\x18\x03 \x01(\tR\x05split\x12\x12\n" +
+	"\x04busy\x18\x04 \x01(\bR\x04busy\x12/\n" +
+	"\x14next_long_pause_unix\x18\x05 \x01(\x03R\x11nextLongPauseUnix\"\x87\x01\n" +
 	"\rExportMissing\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x16\n" +
 	"\x06claims\x18\x02 \x03(\tR\x06claims\x12\x14\n" +

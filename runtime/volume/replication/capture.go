@@ -112,6 +112,9 @@ func (c *Capture) Add(ctx context.Context, src Source) (err error) {
 	return nil
 }
 
+// Len returns the number of members.
+func (c *Capture) Len() int { return len(c.members) }
+
 // Close stops tracking changes. The results remain available.
 func (c *Capture) Close() {
 	for _, w := range c.members {
