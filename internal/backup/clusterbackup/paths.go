@@ -81,6 +81,8 @@ type UnsavedPath struct {
 	Hint   string    `json:"hint,omitempty"`
 	// Undecided means that the path is left out for its size, until the user includes or excludes it.
 	Undecided bool `json:"undecided,omitempty"`
+	// Network means that the path is left out because it is on a network file system.
+	Network bool `json:"network,omitempty"`
 }
 
 // String names the path and its node.
@@ -140,6 +142,7 @@ func savedPathOf(m *skeinv1.SavedHostPath) *SavedPath {
 func unsavedPathOf(m *skeinv1.UnsavedHostPath) UnsavedPath {
 	return UnsavedPath{
 		Node: m.GetNode(), Path: m.GetPath(), Uses: usesOf(m.GetUses()), Reason: m.GetReason(), Hint: m.GetHint(), Undecided: m.GetUndecided(),
+		Network: m.GetNetwork(),
 	}
 }
 

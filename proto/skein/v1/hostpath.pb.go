@@ -277,6 +277,7 @@ type UnsavedHostPath struct {
 	Reason        string                 `protobuf:"bytes,4,opt,name=reason,proto3" json:"reason,omitempty"`
 	Hint          string                 `protobuf:"bytes,5,opt,name=hint,proto3" json:"hint,omitempty"`
 	Undecided     bool                   `protobuf:"varint,6,opt,name=undecided,proto3" json:"undecided,omitempty"`
+	Network       bool                   `protobuf:"varint,7,opt,name=network,proto3" json:"network,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -353,6 +354,13 @@ func (x *UnsavedHostPath) GetUndecided() bool {
 	return false
 }
 
+func (x *UnsavedHostPath) GetNetwork() bool {
+	if x != nil {
+		return x.Network
+	}
+	return false
+}
+
 var File_skein_v1_hostpath_proto protoreflect.FileDescriptor
 
 const file_skein_v1_hostpath_proto_rawDesc = "" +
@@ -378,14 +386,15 @@ const file_skein_v1_hostpath_proto_rawDesc = "" +
 	"\x04path\x18\x02 \x01(\tR\x04path\x12\x12\n" +
 	"\x04name\x18\x03 \x01(\tR\x04name\x12\x1b\n" +
 	"\tread_only\x18\x04 \x01(\bR\breadOnly\x12\x16\n" +
-	"\x06source\x18\x05 \x01(\bR\x06source\"\xae\x01\n" +
+	"\x06source\x18\x05 \x01(\bR\x06source\"\xc8\x01\n" +
 	"\x0fUnsavedHostPath\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\tR\x04node\x12\x12\n" +
 	"\x04path\x18\x02 \x01(\tR\x04path\x12)\n" +
 	"\x04uses\x18\x03 \x03(\v2\x15.skein.v1.HostPathUseR\x04uses\x12\x16\n" +
 	"\x06reason\x18\x04 \x01(\tR\x06reason\x12\x12\n" +
 	"\x04hint\x18\x05 \x01(\tR\x04hint\x12\x1c\n" +
-	"\tundecided\x18\x06 \x01(\bR\tundecidedB\x91\x01\n" +
+	"\tundecided\x18\x06 \x01(\bR\tundecided\x12\x18\n" +
+	"\anetwork\x18\a \x01(\bR\anetworkB\x91\x01\n" +
 	"\fcom.skein.v1B\rHostpathProtoP\x01Z1github.com/skein-dev/skein/proto/skein/v1;skeinv1\xa2\x02\x03SXX\xaa\x02\bSkein.V1\xca\x02\bSkein\\V1\xe2\x02\x14Skein\\V1\\GPBMetadata\xea\x02\tSkein::V1b\x06proto3"
 
 var (

@@ -73,6 +73,7 @@ func (t mountTable) below(dir string) (mounts []*mountinfo.Info) {
 			mounts = append(mounts, m)
 		}
 	}
+	slices.SortFunc(mounts, func(a, b *mountinfo.Info) int { return strings.Compare(a.Mountpoint, b.Mountpoint) })
 	return mounts
 }
 

@@ -354,7 +354,10 @@ func skip(saved *skeinv1.SavedHostPath, path string) {
 func isBelow(path, dir string) bool { return path != dir && inplace.Within(path, dir) }
 
 func (s *plan) unsaved(c *candidate, reason, hint string) *skeinv1.UnsavedHostPath {
-	return &skeinv1.UnsavedHostPath{Node: s.cfg.Node, Path: c.path, Uses: c.uses, Reason: strings.ToValidUTF8(reason, "?"), Hint: hint}
+	return &skeinv1.UnsavedHostPath{
+		Node: s.cfg.Node, Path: c.path, Uses: c.uses, Reason: strings.ToValidUTF8(reason, "?"), Hint: hint,
+		Network: isNetwork(s.mounts.containing(cmp.Or(c.real, c.path))),
+	}
 }
 
 func (s *plan) miss(c *candidate, reason, hint string) {
