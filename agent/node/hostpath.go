@@ -202,7 +202,7 @@ func (w *podWorker) describeVanished(pod *corev1.Pod) string {
 			continue
 		}
 
-		subject := "host path " + m.path + " on node " + w.node.cfg.Name
+		subject := "host path " + loss.Path + " on node " + w.node.cfg.Name
 		if loss.Returned {
 			return subject + " has its files again, but the Pod uses the directory that replaced it; save what it has written there, and restart it"
 		}

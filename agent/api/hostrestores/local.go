@@ -59,7 +59,9 @@ func pathOf(saved *skeinv1.SavedHostPath, directories map[string]string) hostres
 	for _, d := range saved.GetParents() {
 		p.Parents = append(p.Parents, hostrestore.Directory{UID: d.GetUid(), GID: d.GetGid(), Mode: d.GetMode()})
 	}
+	p.ReadOnly = true
 	for _, use := range saved.GetUses() {
+		p.ReadOnly = p.ReadOnly && (use.GetReadOnly() || use.GetSource())
 		if dir := directories[use.GetNamespace()]; dir != "" && inplace.Within(p.Name, dir) {
 			p.Project = dir
 		}

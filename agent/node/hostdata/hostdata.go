@@ -90,6 +90,28 @@ func Tracks(path string) bool {
 
 // Observe updates the record of a path. It blocks while the path's file system does not respond.
 func (t *Tracker) Observe(path string, now time.Time) {
+	for _, name := range t.withExpected(path) {
+		t.observeOne(name, now)
+	}
+}
+
+// withExpected returns a path, and those below it whose files are expected. No container mounts the latter
+// itself if they were on a disk of their own, so they count as parts of the path.
+func (t *Tracker) withExpected(path string) []string {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+
+	names := []string{path}
+	for name, r := range t.state.Paths {
+		if r.Data == lostData && path != "/" && name != path && hostpaths.Within(name, path) {
+			names = append(names, name)
+		}
+	}
+	slices.Sort(names)
+	return names
+}
+
+func (t *Tracker) observeOne(path string, now time.Time) {
 	if !Tracks(path) {
 		return
 	}
@@ -141,11 +163,13 @@ func (t *Tracker) Mounted(path, user string) {
 
 // Accept forgets the earlier files of a path that had vanished by the given Unix time.
 func (t *Tracker) Accept(path string, until int64) {
-	t.update(path, func(r *record) {
-		if r.Missing && r.Since <= until {
-			*r = record{}
-		}
-	})
+	for _, name := range t.withExpected(path) {
+		t.update(name, func(r *record) {
+			if r.Missing && r.Since <= until {
+				*r = record{}
+			}
+		})
+	}
 }
 
 // lostData stands for the files of a path that this node has never had.
@@ -180,10 +204,8 @@ func (t *Tracker) Forget(match func(path string) bool) {
 
 // HasVanished reports whether a path lacked its files when it was last observed.
 func (t *Tracker) HasVanished(path string) bool {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-
-	return t.state.Paths[path].Missing
+	loss, lost := t.Loss(path, "")
+	return lost && !loss.Returned
 }
 
 // FindVanished observes the recorded paths in a directory, and the directory itself. It returns the first
@@ -207,20 +229,26 @@ func (t *Tracker) FindVanished(dir string, now time.Time) string {
 
 // A Loss describes a path that has vanished.
 type Loss struct {
-	Since    int64 // Unix time
-	Returned bool  // the path has files again, but the container still mounts the stand-in
+	Path     string // the container's, or an expected one below it
+	Since    int64  // Unix time
+	Returned bool   // the path has files again, but the container still mounts the stand-in
 }
 
 // Loss reports whether a path has vanished for a container. It does not access the path.
 func (t *Tracker) Loss(path, user string) (Loss, bool) {
+	names := t.withExpected(path)
 	t.mu.Lock()
 	defer t.mu.Unlock()
 
-	r := t.state.Paths[path]
-	if !r.Missing && !slices.Contains(r.Users, user) {
-		return Loss{}, false
+	for _, name := range names {
+		if r := t.state.Paths[name]; r.Missing {
+			return Loss{Path: name, Since: r.Since}, true
+		}
 	}
-	return Loss{Since: r.Since, Returned: !r.Missing}, true
+	if r := t.state.Paths[path]; slices.Contains(r.Users, user) {
+		return Loss{Path: path, Since: r.Since, Returned: true}, true
+	}
+	return Loss{}, false
 }
 
 // update changes a record and saves it. A failure to save must not keep a container from starting.

@@ -151,3 +151,28 @@ func TestExpectedPathHasVanishedUntilItHasFiles(t *testing.T) {
 		t.Error("Forget has not removed exactly the matching record")
 	}
 }
+
+func TestExpectedPathConcernsTheMountsAboveIt(t *testing.T) {
+	for name, end := range map[string]func(tracker *Tracker, dir string) error{
+		"files return": func(_ *Tracker, dir string) error { return os.MkdirAll(dir+"/media/photos", 0o700) },
+		"user accepts": func(tracker *Tracker, dir string) error {
+			tracker.Accept(dir, time.Now().Unix())
+			return nil
+		},
+	} {
+		tracker := Open("", "boot", slog.New(slog.DiscardHandler))
+		dir := t.TempDir()
+		tracker.Expect(dir+"/media", time.Now())
+		if loss, _ := tracker.Loss(dir, "pod"); loss.Path != dir+"/media" || !tracker.HasVanished(dir) || tracker.HasVanished("/") {
+			t.Errorf("%s: at first, the loss is %+v", name, loss)
+		}
+
+		if err := end(tracker, dir); err != nil {
+			t.Fatal(err)
+		}
+		tracker.Observe(dir, time.Now())
+		if tracker.HasVanished(dir) {
+			t.Errorf("%s: the path has still vanished", name)
+		}
+	}
+}

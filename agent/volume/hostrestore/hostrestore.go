@@ -26,7 +26,9 @@ const retryInterval = 15 * time.Second
 // A Path is a file or directory to restore.
 type Path struct {
 	Name string // absolute and clean; it may pass symbolic links
-	File bool   // the archive has one file, under the path's base name
+	File bool   // the archive has one file, under any name
+	// ReadOnly means that no container writes to the path, so the symbolic links in it are trusted.
+	ReadOnly bool
 	// Exclude and Skipped select the files below Name that stay in place, because the archive was written
 	// without them. Exclude has patterns, and Skipped has absolute paths.
 	Exclude, Skipped []string

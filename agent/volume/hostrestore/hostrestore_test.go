@@ -233,7 +233,7 @@ func TestEmptyDirectoryIsNotSetAside(t *testing.T) {
 
 func TestSingleFileLeavesItsNeighbors(t *testing.T) {
 	h := newHost(t, "echo old | tee .env other")
-	replaced := h.restore([]Path{{Name: ".env", File: true}}, packed(t, "echo new | tee .env other"))
+	replaced := h.restore([]Path{{Name: ".env", File: true}}, packed(t, "echo new >production.env"))
 
 	h.wantFiles(".env=new .env.replaced-STAMP=old other=old")
 	if diff := cmp.Diff([]Replacement{{h.root + "/.env", h.root + "/.env.replaced-" + stamp}}, replaced); diff != "" {
@@ -255,6 +255,38 @@ func TestNestedPaths(t *testing.T) {
 			h := newHost(t, tt.before)
 			h.restore([]Path{{Name: "app/media"}, {Name: "app", Skipped: []string{"app/media"}}},
 				packed(t, "echo new >photo"), packed(t, "echo new >config; mkdir media"))
+			h.wantFiles(tt.want)
+		})
+	}
+}
+
+func TestPathsThatPassLinks(t *testing.T) {
+	for name, tt := range map[string]struct {
+		before string
+		outer  Path
+		saved  string // in outer
+		inner  string
+		want   string
+	}{
+		"a link in the archive": {
+			"mkdir outside", Path{Name: "app"}, "ln -s ../outside sub", "app/sub/data", "app/sub/data/db=inner",
+		},
+		"a link in a read-only path": {
+			"mkdir app disk; ln -s ../disk app/data",
+			Path{Name: "app", ReadOnly: true, Skipped: []string{"app/data"}},
+			"echo outer >config", "app/data", "app/config=outer disk/db=inner",
+		},
+		"a link to a part of the other": {
+			"mkdir -p app/v2; ln -s app/v2 current",
+			Path{Name: "app"},
+			"mkdir v2; echo outer | tee config v2/db", "current",
+			"app/config=outer app/v2/db=inner",
+		},
+		"a link to the other": {"mkdir app; ln -s app alias", Path{Name: "app"}, "echo outer >db", "alias", "app/db=outer"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			h := newHost(t, tt.before)
+			h.restore([]Path{tt.outer, {Name: tt.inner}}, packed(t, tt.saved), packed(t, "echo inner >db"))
 			h.wantFiles(tt.want)
 		})
 	}
@@ -328,7 +360,6 @@ func TestRefusedPaths(t *testing.T) {
 		"is in skein's data directory":                 {{Name: h.root + "/own/raft"}},
 		"is not a clean, absolute path":                {{Name: h.root + "/data/../outside"}},
 		"leads out of":                                 {{Name: h.root + "/data"}, {Name: h.root + "/data/link/in"}},
-		"are the same path":                            {{Name: h.root + "/data"}, {Name: h.root + "/data"}},
 	} {
 		_, err := h.Begin(t.Context(), Request{Paths: paths})
 		h.wantError(err, want)
@@ -356,9 +387,8 @@ func TestRefusedArchivesChangeNothing(t *testing.T) {
 		paths []Path
 		data  []byte
 	}{
-		"damaged":             {[]Path{{Name: "data"}}, whole[:len(whole)-8]},
-		"has no regular file": {[]Path{{Name: "data/db", File: true}}, packed(t, "ln -s /etc/shadow db")},
-		"a link in its place": {[]Path{{Name: "data"}, {Name: "data/sub/inner"}}, packed(t, "ln -s /etc sub")},
+		"damaged":          {[]Path{{Name: "data"}}, whole[:len(whole)-8]},
+		"one regular file": {[]Path{{Name: "data/db", File: true}}, packed(t, "ln -s /etc/shadow db")},
 	} {
 		h := newHost(t, "mkdir data; echo old >data/db")
 		s, err := h.begin(tt.paths...)

@@ -5,8 +5,10 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"os"
 	"path"
 	"slices"
+	"strings"
 	"time"
 
 	"golang.org/x/sys/unix"
@@ -80,15 +82,14 @@ func (r *Restorer) Begin(ctx context.Context, req Request) (*Session, error) {
 func (s *Session) inspect(req Request) error {
 	untrusted := slices.Clone(req.Untrusted)
 	for _, p := range req.Paths {
-		untrusted = append(untrusted, p.Name)
+		if !p.ReadOnly {
+			untrusted = append(untrusted, p.Name)
+		}
 	}
 	for _, p := range req.Paths {
 		e, err := s.r.locate(p, untrusted)
 		if err != nil {
 			return err
-		}
-		if i := slices.IndexFunc(s.entries, func(o *entry) bool { return o.Path == e.Path }); i >= 0 {
-			return fmt.Errorf("%s and %s are the same path on this node", s.entries[i].Name, e.Name)
 		}
 		e.Source = req.Source
 		s.entries = append(s.entries, e)
@@ -157,7 +158,7 @@ func (s *Session) Equal(ctx context.Context, index int, r io.Reader) (bool, erro
 
 	if e.File {
 		entries, equal, err := archive.Compare(ctx, r, live.dir.fd, func(name string) (string, bool) {
-			return live.name, name == path.Base(e.Name)
+			return live.name, name != "."
 		})
 		return equal && entries == 1, err
 	}
@@ -182,6 +183,10 @@ func (s *Session) Stage(ctx context.Context, index int, r io.Reader) (*archive.R
 	if s.held || slices.Contains(s.r.journal.Entries, e) {
 		return nil, fmt.Errorf("%s cannot be staged again", e.Name)
 	}
+	if slices.ContainsFunc(s.staged, func(other *entry) bool { return other.Path == e.Path }) { // one is a link to the other
+		return archive.Check(ctx, r)
+	}
+
 	s.r.journal.Entries = append(s.r.journal.Entries, e)
 	if err := s.r.journal.save(); err != nil {
 		return nil, err
@@ -206,7 +211,7 @@ func (s *Session) Stage(ctx context.Context, index int, r io.Reader) (*archive.R
 		return nil, err
 	}
 
-	if err := s.checkStaged(e, root); err != nil {
+	if err := s.prepareStaged(e, root); err != nil {
 		return nil, err
 	}
 	s.staged = append(s.staged, e)
@@ -235,14 +240,18 @@ func (e *entry) createWork() (dir, error) {
 	return work.at(stagedName).mkdir()
 }
 
-// checkStaged returns an error for a copy that cannot become the entry's path.
-func (s *Session) checkStaged(e *entry, root dir) error {
-	if e.File { // a link would give the project another file of the host
-		fileType, err := root.at(path.Base(e.Name)).fileType()
-		if err == nil && fileType != unix.S_IFREG {
-			err = fmt.Errorf("%w: it has no regular file %s", archive.ErrDamaged, path.Base(e.Name))
+// prepareStaged makes a copy fit to become the entry's path.
+func (s *Session) prepareStaged(e *entry, root dir) error {
+	if e.File {
+		return nameOnlyFile(root)
+	}
+
+	for _, inner := range s.entries {
+		if name, ok := below(inner.Path, e.Path); ok {
+			if err := vacate(root, name); err != nil {
+				return err
+			}
 		}
-		return err
 	}
 
 	k, err := newKeeper(e)
@@ -254,12 +263,45 @@ func (s *Session) checkStaged(e *entry, root dir) error {
 			return fmt.Errorf("the backup has files at %s, where another file system is mounted; unmount it", disk.QuotePath(path.Join(e.Path, name)))
 		}
 	}
-	for _, inner := range s.entries {
-		if name, ok := below(inner.Path, e.Path); ok && !isVacant(root, name) {
-			return fmt.Errorf("%s cannot be restored, because the backup of %s has a file or a link in its place", inner.Name, e.Name)
-		}
-	}
 	return nil
+}
+
+// nameOnlyFile renames the file of a directory to stagedFile. A link would give the project another file of
+// the host.
+func nameOnlyFile(root dir) error {
+	entries, err := root.list()
+	if err != nil {
+		return err
+	}
+	if len(entries) != 1 || !entries[0].Type().IsRegular() {
+		return fmt.Errorf("%w: it should have one regular file", archive.ErrDamaged)
+	}
+
+	if entries[0].Name() == stagedFile {
+		return nil
+	}
+	return root.at(entries[0].Name()).rename(root.at(stagedFile))
+}
+
+// vacate removes from a copy what is in the way of an inner path, which has an archive of its own. That
+// includes a link above it, through which it would be written elsewhere.
+func vacate(root dir, name string) error {
+	first, rest, isAbove := strings.Cut(name, "/")
+	p := root.at(first)
+	fileType, err := p.fileType()
+	if err != nil || fileType == 0 {
+		return err
+	}
+	if !isAbove || fileType != unix.S_IFDIR {
+		return os.RemoveAll(p.shortPath())
+	}
+
+	d, err := p.open()
+	if err != nil {
+		return err
+	}
+	defer d.close()
+	return vacate(d, rest)
 }
 
 // isVacant reports whether a name in a tree is missing or an empty directory, and has only directories above it.

@@ -15,8 +15,12 @@ import (
 	"github.com/skein-dev/skein/internal/project/inplace"
 )
 
-// stagedName is the directory in entry.Work into which the archive is unpacked.
-const stagedName = "data"
+const (
+	// stagedName is the directory in entry.Work into which the archive is unpacked.
+	stagedName = "data"
+	// stagedFile is the name in that directory of a path that is a single file.
+	stagedFile = "file"
+)
 
 // finishSwitches runs the remaining phases of those entries whose switch has begun. A path that fails holds
 // back only the paths below it.
@@ -226,7 +230,7 @@ func (r *Restorer) place(e *entry) error {
 			return err
 		}
 		defer root.close()
-		staged = root.at(path.Base(e.Name))
+		staged = root.at(stagedFile)
 	}
 
 	parent, err := openOrCreate(path.Dir(e.Path), e.Parents)

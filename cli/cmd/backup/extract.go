@@ -115,6 +115,12 @@ func extractPath(s *cmdutil.Session, c *cli.Context, location *backupLocation) e
 		note(b.describeFullRead(part))
 	}
 
+	if opt.hostPath != nil && opt.hostPath.File { // it has the name of its target if it was a link
+		opt.request.Path, err = volume.OnlyFile()
+		if err != nil {
+			return location.explain(err)
+		}
+	}
 	opt.request.Notice = note
 	result, err := volume.Extract(c.Context, opt.request)
 	if err != nil {

@@ -199,6 +199,11 @@ func (r *clusterRestore) run(c *cli.Context, plan *skeinv1.RestoreClusterRespons
 func (r *clusterRestore) announce(plan *skeinv1.RestoreClusterResponse) (unschedulable []error) {
 	r.Warn(foldWarnings(slices.Concat(r.backup.Contents.Warnings, plan.GetWarnings()), plan.GetApplied()))
 	r.warnUnfrozen(r.requiredParts(plan))
+	for _, split := range r.backup.Contents.SplitProjects() {
+		if covers(r.backup.scope, split.Namespace) {
+			r.Warn([]string{"the volumes and host paths of project " + split.Namespace + " are from different points in time: " + split.Split})
+		}
+	}
 	for _, u := range plan.GetUnschedulable() {
 		r.Warn([]string{u.GetReason()})
 		unschedulable = append(unschedulable, &clierr.Failure{Message: u.GetReason(), Hint: u.GetHint(), Code: clierr.ExitNotConverged})

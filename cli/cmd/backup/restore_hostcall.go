@@ -57,7 +57,7 @@ func (h *hostCall) open(ctx context.Context, cluster *client.Cluster, start *ske
 func savedPathMessage(p *clusterbackup.SavedPath) *skeinv1.SavedHostPath {
 	m := &skeinv1.SavedHostPath{Path: p.Path, File: p.File, MountPoint: p.MountPoint, Exclude: p.Exclude, Skipped: p.Skipped}
 	for _, use := range p.Uses {
-		m.Uses = append(m.Uses, &skeinv1.HostPathUse{Namespace: use.Namespace})
+		m.Uses = append(m.Uses, &skeinv1.HostPathUse{Namespace: use.Namespace, ReadOnly: use.ReadOnly, Source: use.Source})
 	}
 	for _, d := range p.Parents {
 		m.Parents = append(m.Parents, &skeinv1.HostDirectory{Uid: d.UID, Gid: d.GID, Mode: d.Mode})

@@ -37,8 +37,9 @@ func (h *hostRestore) printPlan() {
 		h.Warn([]string{"an earlier restore of this backup filled " + abbreviateClaims(restored) + ", and all changes since then are kept; to return to the backup's files, add --replace"})
 	}
 	for _, p := range h.written() {
-		for _, text := range p.doubts() {
-			h.Warn([]string{text})
+		h.Warn(p.doubts())
+		if p.part.Unfrozen {
+			h.Warn([]string{p.Path + " was read without a freeze, so its files may be from different points in time"})
 		}
 	}
 }

@@ -83,11 +83,15 @@ func (h *hostRestore) lackingPaths() []clusterbackup.UnsavedPath {
 	return slices.DeleteFunc(slices.Concat(h.backup.Contents.MissingPaths, undecided), func(p clusterbackup.UnsavedPath) bool { return !h.inScope(p.Uses) })
 }
 
-// mountsIn returns the paths at or below an unsaved one that services mount.
+// mountsIn returns the parts of an unsaved path that services mount, or that are below their mounts.
 func mountsIn(p clusterbackup.UnsavedPath) (mounts []string) {
 	for _, use := range p.Uses {
-		if !use.Source && inplace.Within(use.Path, p.Path) {
+		switch {
+		case use.Source:
+		case inplace.Within(use.Path, p.Path):
 			mounts = append(mounts, use.Path)
+		default:
+			mounts = append(mounts, p.Path)
 		}
 	}
 	return mounts
@@ -266,7 +270,8 @@ func (h *hostRestore) switchPaths() error {
 // waiting returns the workloads that cannot start for lack of files.
 func (h *hostRestore) waiting() (workloads []*skeinv1.ObjectRef) {
 	for _, m := range h.plan.GetMounts() {
-		if slices.Contains(h.empty, m.GetPath()) {
+		isMounted := func(name string) bool { return inplace.Within(name, m.GetPath()) }
+		if m.GetPath() != "/" && slices.ContainsFunc(h.empty, isMounted) {
 			workloads = append(workloads, m.GetWorkload())
 		}
 	}

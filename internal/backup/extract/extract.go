@@ -23,7 +23,7 @@ type Request struct {
 	// To is the local name of the copy. If To is a directory or ends with a separator, the copy is
 	// created in it. The files of the volume's root are always created directly in To.
 	To string
-	// Name, if not empty, is the name of the volume's root. Its copy then has a directory of its own.
+	// Name, if not empty, replaces the last element of Path. The copy of the root then has its own directory.
 	Name string
 	// Replace allows overwriting files, and adding to directories. Other files are never deleted.
 	Replace bool
@@ -140,7 +140,7 @@ type destination struct {
 // findDestination fails early if the request would overwrite something. The mover checks that again.
 func findDestination(req Request) (destination, error) {
 	_, name := split(req.Path)
-	name = cmp.Or(name, req.Name, ".")
+	name = cmp.Or(req.Name, name, ".")
 	to := filepath.Clean(req.To)
 
 	var dest destination

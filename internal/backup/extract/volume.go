@@ -136,6 +136,21 @@ func (v *Volume) Has(path string) (bool, error) {
 	return len(entries) > 0, nil
 }
 
+// OnlyFile returns the name of the file in the archive of a host path that is a single file.
+func (v *Volume) OnlyFile() (string, error) {
+	if v.index == nil {
+		return "", v.damaged(pathindex.ErrNoIndex)
+	}
+	names, err := v.index.Names("", 2)
+	if err != nil {
+		return "", v.explain(err)
+	}
+	if len(names) != 1 {
+		return "", v.damaged(errors.New("it should have one file"))
+	}
+	return names[0], nil
+}
+
 // notFound returns the error for a path that the index lacks.
 func (v *Volume) notFound(path string) error {
 	var parents []string
