@@ -412,7 +412,7 @@ func (r *clusterRestore) printPlan(plan *skeinv1.RestoreClusterResponse) {
 	for _, image := range plan.GetImages() {
 		fmt.Fprintf(r.Stdout, "image %s imported (dry run)\n", textutil.Sanitize(image))
 	}
-	printStopped(r.Stdout, plan, " (dry run)")
+	printStopped(r.Stdout, plan.GetStoppedPods(), " (dry run)")
 	for _, g := range plan.GetGroups() {
 		fmt.Fprintf(r.Stdout, "%s restored to node %s (dry run)\n", formatClaims(g), textutil.Sanitize(g.GetNode()))
 	}
@@ -434,8 +434,8 @@ func (r *clusterRestore) printPlan(plan *skeinv1.RestoreClusterResponse) {
 	}
 }
 
-func printStopped(w io.Writer, phase *skeinv1.RestoreClusterResponse, suffix string) {
-	for _, pod := range phase.GetStoppedPods() {
+func printStopped(w io.Writer, pods []string, suffix string) {
+	for _, pod := range pods {
 		fmt.Fprintf(w, "pod %s stopped%s\n", textutil.Sanitize(pod), suffix)
 	}
 }
@@ -457,11 +457,8 @@ func (r *clusterRestore) printObjects(phase *skeinv1.RestoreClusterResponse) {
 
 // apply executes plan and returns the result of its last phase. staged may be nil.
 func (r *clusterRestore) apply(ctx context.Context, plan *skeinv1.RestoreClusterResponse, staged *staging) (*skeinv1.RestoreClusterResponse, error) {
-	for _, part := range r.requiredImages(plan) {
-		if err := r.importImage(ctx, part); err != nil {
-			return nil, err
-		}
-		fmt.Fprintf(r.out, "image %s imported\n", textutil.Sanitize(part.Image))
+	if err := r.importImages(ctx, r.requiredImages(plan)); err != nil {
+		return nil, err
 	}
 	if staged != nil {
 		if err := staged.check(); err != nil {
@@ -480,7 +477,7 @@ func (r *clusterRestore) apply(ctx context.Context, plan *skeinv1.RestoreCluster
 	if err != nil {
 		return nil, err
 	}
-	printStopped(r.out, prepared, "")
+	printStopped(r.out, slices.DeleteFunc(prepared.GetStoppedPods(), r.projects.hasPod), "")
 	r.printObjects(prepared)
 
 	if err := r.hosts.switchPaths(); err != nil {
@@ -537,6 +534,24 @@ func (r *clusterRestore) phase(ctx context.Context, phase skeinv1.RestorePhase) 
 		}
 	}
 	return stream.CloseAndReceive()
+}
+
+// importImages names each image, unless they would outnumber the lines of the projects.
+func (r *clusterRestore) importImages(ctx context.Context, parts []clusterbackup.Part) error {
+	summarize := len(r.projects) > 0 && len(parts) > 1
+	for _, part := range parts {
+		if err := r.importImage(ctx, part); err != nil {
+			return err
+		}
+		if !summarize {
+			fmt.Fprintf(r.out, "image %s imported\n", textutil.Sanitize(part.Image))
+		}
+	}
+
+	if summarize {
+		fmt.Fprintf(r.out, "%d images imported\n", len(parts))
+	}
+	return nil
 }
 
 func (r *clusterRestore) importImage(ctx context.Context, part clusterbackup.Part) error {

@@ -113,7 +113,7 @@ func (h *hostRestore) printSetAside(call *hostCall, asides map[string]string) {
 func (h *hostRestore) gapErrors(c *cli.Context) (errs []error) {
 	for _, p := range h.lackingPaths() {
 		waits := slices.ContainsFunc(mountsIn(p), func(name string) bool { return slices.Contains(h.empty, name) })
-		if p.Undecided && !waits {
+		if isStoredElsewhere(p) && !waits {
 			continue
 		}
 
@@ -129,6 +129,8 @@ func (h *hostRestore) gapErrors(c *cli.Context) (errs []error) {
 func (h *hostRestore) pathGapHint(c *cli.Context, p clusterbackup.UnsavedPath, waits bool) string {
 	last := h.backup.lastCopyOfPath(p.Node, p.Path)
 	switch {
+	case p.Network:
+		return "mount its file system; the services then start"
 	case last == nil && waits:
 		return `put its files back, or see "skein status" for how to start without them`
 	case last == nil:

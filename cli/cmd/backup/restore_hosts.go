@@ -79,9 +79,17 @@ func (h *hostRestore) callFor(node string) *hostCall {
 // lackingPaths returns the paths in scope that had data which the backup lacks. The user has chosen to do
 // without the other omitted paths.
 func (h *hostRestore) lackingPaths() []clusterbackup.UnsavedPath {
-	undecided := slices.DeleteFunc(slices.Clone(h.backup.Contents.OmittedPaths), func(p clusterbackup.UnsavedPath) bool { return !p.Undecided })
-	return slices.DeleteFunc(slices.Concat(h.backup.Contents.MissingPaths, undecided), func(p clusterbackup.UnsavedPath) bool { return !h.inScope(p.Uses) })
+	paths := slices.Clone(h.backup.Contents.MissingPaths)
+	for _, p := range h.backup.Contents.OmittedPaths {
+		if isStoredElsewhere(p) {
+			paths = append(paths, p)
+		}
+	}
+	return slices.DeleteFunc(paths, func(p clusterbackup.UnsavedPath) bool { return !h.inScope(p.Uses) })
 }
+
+// isStoredElsewhere reports whether the backup has left a path out, although its services need the files.
+func isStoredElsewhere(p clusterbackup.UnsavedPath) bool { return p.Undecided || p.Network }
 
 // mountsIn returns the parts of an unsaved path that services mount, or that are below their mounts.
 func mountsIn(p clusterbackup.UnsavedPath) (mounts []string) {

@@ -58,6 +58,12 @@ func (p projectResults) addObject(a *skeinv1.Applied) bool {
 	return true
 }
 
+// hasPod reports whether a Pod, given as NAMESPACE/NAME, belongs to a project.
+func (p projectResults) hasPod(pod string) bool {
+	namespace, _, _ := strings.Cut(pod, "/")
+	return p[namespace] != nil
+}
+
 // addGroup reports whether the claims belong to a project.
 func (p projectResults) addGroup(g *skeinv1.RestoreGroup, bytes int64) bool {
 	result := p[g.GetNamespace()]
