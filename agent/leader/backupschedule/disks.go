@@ -20,7 +20,7 @@ func (s *Scheduler) useDisk(ctx context.Context, b *cluster.BackupSchedule) erro
 	if !b.Spec.HasDisks() {
 		return nil
 	}
-	disk, err := s.runner.(DiskInspector).InspectDisk(ctx, b)
+	disk, err := s.runner.InspectDisk(ctx, b)
 	if err != nil {
 		return err
 	}
