@@ -36,6 +36,8 @@ func (f fakeClusterBackups) ForgetClusterBackup(_ context.Context, req *skeinv1.
 //	truncated      the stream ends early
 //	unfrozen       the claims are read without a freeze
 //	damaged-data   shop/ledger has a damaged file
+//	empty-cluster  the cluster has no claims
+//	nfs            a volume is left out
 //	other-cluster  the cluster is c2, which was restored from c1
 func (f fakeClusterBackups) ExportClusterBlocks(_ context.Context, stream skeinv1connect.ClusterBackupServiceExportClusterBlocksServerStream) error {
 	first, err := stream.Receive()
@@ -64,6 +66,13 @@ func (f fakeClusterBackups) ExportClusterBlocks(_ context.Context, stream skeinv
 		return stream.Send(messages[0])
 	}
 
+	if mode == "empty-cluster" {
+		return sendExport(stream, messages)
+	}
+	if mode == "nfs" {
+		messages = append(messages, &skeinv1.ExportClusterResponse{Message: &skeinv1.ExportClusterResponse_Warning{Warning: "the nfs volume nas:/srv is not in the backup"}})
+	}
+
 	key := (*blocks.Key)(first.GetBlockKey())
 	messages = append(messages, emptyVolumePart(key, "ledger", mode == "unfrozen")...)
 	if mode == "damaged-data" {
@@ -80,7 +89,11 @@ func (f fakeClusterBackups) ExportClusterBlocks(_ context.Context, stream skeinv
 	} else {
 		messages = append(messages, emptyVolumePart(key, "uploads", mode == "unfrozen")...)
 	}
+	return sendExport(stream, messages)
+}
 
+// sendExport sends the messages, and ends the export.
+func sendExport(stream skeinv1connect.ClusterBackupServiceExportClusterBlocksServerStream, messages []*skeinv1.ExportClusterResponse) error {
 	for _, m := range append(messages, &skeinv1.ExportClusterResponse{Message: &skeinv1.ExportClusterResponse_Done{Done: true}}) {
 		if err := stream.Send(m); err != nil {
 			return err

@@ -36,7 +36,7 @@ func (dg *Diagnoser) addBackupScheduleProblems(ctx context.Context, o *Overview)
 	return nil
 }
 
-// backupScheduleProblems includes errors only for administrators, because they may name the bucket.
+// backupScheduleProblems includes errors only for administrators, because they may name the destination.
 // The problems have no cause, so that a notification names each.
 func backupScheduleProblems(b *cluster.BackupSchedule, now time.Time, isAdmin bool) (problems []Problem) {
 	add := func(topic, text, detail string) {
@@ -56,6 +56,9 @@ func backupScheduleProblems(b *cluster.BackupSchedule, now time.Time, isAdmin bo
 	}
 	if status.Gaps.Incomplete() {
 		add("incomplete", "the last backup is incomplete; it lacks "+status.Gaps.DescribeMissing(), "")
+	}
+	if text := status.Gaps.DescribeUndecided(); text != "" {
+		add("undecided", text, "")
 	}
 	if status.Damaged > 0 {
 		add("damaged", cluster.DescribeDamaged(status.Damaged), "")

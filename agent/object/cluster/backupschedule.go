@@ -88,9 +88,6 @@ type BackupScheduleStatus struct {
 	IncompleteRuns int         `json:"incompleteRuns,omitempty"`
 	LastComplete   metav1.Time `json:"lastComplete,omitzero"`
 
-	// LastLongPause is when a backup last had the time to save a busy project at one instant.
-	LastLongPause metav1.Time `json:"lastLongPause,omitzero"`
-
 	// Disk is the disk that was last seen at the destination. Damaged and Check describe its backups.
 	Disk        BackupDisk   `json:"disk,omitzero"`
 	AbsentDisks []AbsentDisk `json:"absentDisks,omitempty"`

@@ -52,6 +52,8 @@ type listedBackup struct {
 	Incomplete      bool     `json:"incomplete,omitempty"`
 	MissingVolumes  int      `json:"missingVolumes,omitempty"`
 	MissingImages   int      `json:"missingImages,omitempty"`
+	MissingPaths    int      `json:"missingPaths,omitempty"`
+	SplitProjects   int      `json:"splitProjects,omitempty"`
 	UnfrozenVolumes int      `json:"unfrozenVolumes,omitempty"`
 	DamagedVolumes  int      `json:"volumesWithDamagedData,omitempty"`
 	RestoredFrom    []string `json:"restoredFrom,omitempty"`
@@ -60,7 +62,7 @@ type listedBackup struct {
 func newListedBackup(r *clusterbackup.Record) listedBackup {
 	item := listedBackup{
 		ID: r.ID, Time: r.Time, Namespace: r.Namespace, Schedule: r.Schedule, Cluster: r.Cluster, Size: r.Size(),
-		Incomplete: r.Incomplete(), MissingVolumes: len(r.Missing), MissingImages: r.MissingImages,
+		Incomplete: r.Incomplete(), MissingVolumes: len(r.Missing), MissingImages: r.MissingImages, MissingPaths: len(r.MissingPaths), SplitProjects: r.Split,
 		UnfrozenVolumes: len(r.Unfrozen), DamagedVolumes: r.CountDamagedClaims(), RestoredFrom: r.RestoredFrom,
 	}
 	if r.Packs != nil {
@@ -148,6 +150,9 @@ func notesCell(r *clusterbackup.Record) string {
 	}
 	if len(r.Unfrozen) > 0 {
 		notes = append(notes, "not frozen: "+pluralize(len(r.Unfrozen), "volume"))
+	}
+	if r.Split > 0 {
+		notes = append(notes, "not one instant: "+pluralize(r.Split, "project"))
 	}
 	if n := r.CountDamagedClaims(); n > 0 {
 		notes = append(notes, "damaged data: "+pluralize(n, "volume"))

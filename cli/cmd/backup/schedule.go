@@ -166,6 +166,8 @@ type listedSchedule struct {
 
 	Missing       []string `json:"missing,omitempty"`
 	MissingImages []string `json:"missingImages,omitempty"`
+	MissingPaths  []string `json:"missingPaths,omitempty"`
+	Exclude       []string `json:"exclude,omitempty"`
 	Unfrozen      []string `json:"unfrozen,omitempty"`
 	HostPaths     []string `json:"hostPaths,omitempty"`
 
@@ -223,7 +225,7 @@ func listBackupSchedules(s *cmdutil.Session, c *cli.Context) error {
 			Missing: b.GetMissingClaims(), MissingImages: b.GetMissingImages(), Unfrozen: b.GetUnfrozenClaims(), HostPaths: b.GetHostPaths(),
 			Verified: unix(b.GetVerifiedUnix()), VerifiedBackup: b.GetVerifiedBackup(),
 			PacksChecked: unix(b.GetPacksCheckedUnix()), CheckError: b.GetCheckError(), DamagedBackups: b.GetDamagedBackups(),
-			CheckPercent: b.CheckPercent,
+			CheckPercent: b.CheckPercent, MissingPaths: b.GetMissingPaths(), Exclude: b.GetExclude(),
 		})
 		rows = append(rows, []string{
 			textutil.Sanitize(b.GetName()), destinationCell(b), namespaceCell(b.GetNamespace()), textutil.Sanitize(b.GetSchedule()),
