@@ -73,6 +73,7 @@ type Server struct {
 	roles                   roleCache
 	browsers                *websession.Gate
 	dashboard               http.Handler
+	backupLister            *clusterbackups.ClaimLister
 }
 
 // New returns a Server. Serve ClientHandler, SocketHandler, NodeHandler and JoinHandler each on its
@@ -99,7 +100,8 @@ func New(cfg backend.Config, pages ...Page) *Server {
 			Page{Path: peer.PathAccountKeys, Leader: true, Handler: http.HandlerFunc(p.AccountKeys)},
 		),
 	}
-	v.ClaimLister = clusterbackups.NewClaimLister(s.ClusterBackups)
+	s.backupLister = clusterbackups.NewClaimLister(s.ClusterBackups)
+	v.ClaimLister = s.backupLister
 	s.PathMoves = pathmoves.New(b, v)
 	s.HostRestores = hostrestores.New(b)
 	s.DockerProjects = dockerprojects.New(b, s.Inspection)

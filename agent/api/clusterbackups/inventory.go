@@ -311,6 +311,9 @@ func (s *Server) addImages(ctx context.Context, inv *inventory, pods []*corev1.P
 			}
 			if current := tags[ref]; digest != "" && current != "" && current != digest && tags[object.EarlierImage(ref, digest)] != "" {
 				used.images[digest] = true
+				if pod.Annotations[release.AnnotationImageDigests] != "" {
+					continue // its template pins the digest
+				}
 				kind, name := object.WorkloadOf(pod)
 				inv.warn("%s %s/%s runs an earlier push of %s, and will run the latest push after a restore; the "+
 					"earlier push is saved as %s",

@@ -42,6 +42,7 @@ type Config struct {
 	Risks func(context.Context) (map[string]*skeinv1.CheckSurvivalResponse, error)
 	// UndoTarget returns the revision to which an undo would return a workload, or nil.
 	UndoTarget func(object.Object) (*object.Revision, error)
+	Backups    BackupLister
 }
 
 type server struct {

@@ -22,6 +22,7 @@ type projectDetails struct {
 	Trial    string // one that has ended without a release
 	Releases []releaseRow
 	Volumes  *volumeList
+	Backups  *backupList
 	Events   *eventList
 }
 
@@ -63,6 +64,10 @@ func (s *server) projectPage(ctx context.Context, v *view) (any, error) {
 	usage := s.podUsage(ctx, v)
 	for _, a := range p.Services {
 		a.Usage = usage.sum(a.pods...)
+	}
+	d.Backups, err = s.projectBackups(ctx, p)
+	if err != nil {
+		return nil, err
 	}
 	d.Incident, err = s.lastIncident(ctx, p.Name)
 	return d, err

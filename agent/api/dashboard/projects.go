@@ -126,16 +126,9 @@ func (s *server) describeProject(ctx context.Context, v *view, p *project, statu
 	p.addAddresses()
 	p.Health = p.health(status, s.now())
 	p.Survives = s.survival(ctx, v, p, data)
-	p.Backup = lastBackup(data, s.now())
-	if foreign := neglect.ForeignData(s.Backend, p.Name, p.workloads()); foreign != "" {
-		p.Backup.Tone = warning
-		if p.Backup.Why != "" {
-			p.Backup.Why += "; "
-		}
-		p.Backup.Why += "skein does not back up " + foreign
-	}
 	p.Update = availableUpdate(updates)
-	return nil
+	p.Backup, err = s.backupFact(p, data)
+	return err
 }
 
 // addAddresses sets the addresses, URLs first, and the version of the service with the first one.

@@ -6,15 +6,22 @@ import (
 	"maps"
 	"slices"
 
+	corev1 "k8s.io/api/core/v1"
+
 	"github.com/skein-dev/skein/agent/api/backend"
 	"github.com/skein-dev/skein/agent/auth/authz"
 	"github.com/skein-dev/skein/agent/object"
-	"github.com/skein-dev/skein/agent/object/placement"
+	"github.com/skein-dev/skein/agent/object/cluster"
 	"github.com/skein-dev/skein/agent/object/storage"
+	"github.com/skein-dev/skein/consensus/state"
+	"github.com/skein-dev/skein/internal/project/hostpaths"
 	"github.com/skein-dev/skein/internal/project/inplace"
 )
 
-const ownBackup = "keep your own backup"
+const (
+	ownBackup       = "keep your own backup"
+	scheduleBackups = `run "skein backup create /mnt/DISK/skein --passphrase-file FILE --schedule @daily"`
+)
 
 // systemPaths describe a node, rather than hold an application's data. Many manifests mount them writable.
 var systemPaths = []string{
@@ -42,7 +49,47 @@ func foreignClaimsOf(server *backend.Server, namespace string, workloads ...obje
 // ForeignData names the host paths and the claims of a namespace's workloads that no backup can contain,
 // or returns "".
 func ForeignData(server *backend.Server, namespace string, workloads []object.Object) string {
-	return abbreviate(slices.Concat(hostPathsOf(workloads...), foreignClaimsOf(server, namespace, workloads...)))
+	_, foreign := dividePaths(server, namespace, hostPathsOf(workloads...))
+	return abbreviate(slices.Concat(foreign, foreignClaimsOf(server, namespace, workloads...)))
+}
+
+// ProjectPaths names the host paths of a namespace's workloads that a backup can contain, or returns "".
+func ProjectPaths(server *backend.Server, namespace string, workloads []object.Object) string {
+	own, _ := dividePaths(server, namespace, hostPathsOf(workloads...))
+	return abbreviate(own)
+}
+
+// dividePaths returns the host paths of a namespace that a backup can contain, and the others.
+func dividePaths(server *backend.Server, namespace string, paths []string) (own, foreign []string) {
+	store := server.Cfg.Consensus.Store()
+	row, ok := store.Get(state.Key{Kind: object.KindNamespace, Name: namespace})
+	if !ok {
+		return nil, paths
+	}
+	ns, err := object.Decode[corev1.Namespace](row)
+	if err != nil || !object.IsProject(ns) {
+		return nil, paths
+	}
+
+	directory := "/"
+	if p, _ := object.PlacementOf(store, namespace); p != nil { // status reports the error
+		directory = p.Spec.Directory
+	}
+	for _, path := range paths {
+		if hostpaths.IsSystem(path, directory) {
+			foreign = append(foreign, path)
+		} else {
+			own = append(own, path)
+		}
+	}
+	return own, foreign
+}
+
+// SchedulesOf returns the backup schedules that cover a namespace, including paused ones.
+func SchedulesOf(store *state.Store, namespace string) ([]*cluster.BackupSchedule, error) {
+	schedules, err := list[cluster.BackupSchedule](store, cluster.KindBackupSchedule)
+	isOther := func(b *cluster.BackupSchedule) bool { return b.Spec.Namespace != "" && b.Spec.Namespace != namespace }
+	return slices.DeleteFunc(schedules, isOther), err
 }
 
 // foreignClaims finds the claims that no backup contains, whatever its schedule.
@@ -70,7 +117,7 @@ func (f *Finder) foreignClaims(ctx context.Context) (notes []Note, _ error) {
 	return notes, nil
 }
 
-// hostData finds the host paths to which workloads write. No backup contains them, whatever its schedule.
+// hostData finds the host paths to which workloads write, and that no schedule backs up.
 func (f *Finder) hostData(ctx context.Context) (notes []Note, _ error) {
 	workloads, err := object.Workloads(f.store(), "")
 	if err != nil {
@@ -85,21 +132,24 @@ func (f *Finder) hostData(ctx context.Context) (notes []Note, _ error) {
 			paths[namespace] = append(paths[namespace], written...)
 		}
 	}
-	placements, err := list[placement.ProjectPlacement](f.store(), object.KindProjectPlacement)
-	if err != nil {
-		return nil, err
-	}
 
 	onHost := &kind{"have data in host directories, which skein does not back up", ownBackup}
+	unscheduled := &kind{"have data in host directories without a backup schedule", scheduleBackups}
 	for _, namespace := range slices.Sorted(maps.Keys(paths)) {
-		written := slices.Compact(slices.Sorted(slices.Values(paths[namespace])))
-		note := Note{Topic: Backup, Namespace: namespace, Remedy: ownBackup, kind: onHost}
-		note.Text = fmt.Sprintf("%s has data in host directories, which skein does not back up (%s)", namespace, abbreviate(written))
-
-		if i := slices.IndexFunc(written, func(path string) bool { return placement.IsConvertible(placements, namespace, path) }); i >= 0 {
-			note.Remedy = inplace.BackupAdvice(namespace, slices.Concat(written[i:], written[:i]))
+		schedules, err := SchedulesOf(f.store(), namespace)
+		if err != nil {
+			return nil, err
 		}
-		notes = append(notes, note)
+
+		own, foreign := dividePaths(f.server, namespace, slices.Compact(slices.Sorted(slices.Values(paths[namespace]))))
+		if len(own) > 0 && len(schedules) == 0 {
+			text := fmt.Sprintf("%s has data in host directories without a backup schedule (%s)", namespace, abbreviate(own))
+			notes = append(notes, Note{Topic: Backup, Namespace: namespace, Text: text, Remedy: scheduleBackups, kind: unscheduled})
+		}
+		if len(foreign) > 0 {
+			text := fmt.Sprintf("%s has data in host directories, which skein does not back up (%s)", namespace, abbreviate(foreign))
+			notes = append(notes, Note{Topic: Backup, Namespace: namespace, Text: text, Remedy: ownBackup, kind: onHost})
+		}
 	}
 	return notes, nil
 }

@@ -2,14 +2,13 @@ package neglect_test
 
 import (
 	"fmt"
-	"strings"
 	"testing"
 
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/skein-dev/skein/agent/api/neglect"
-	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
+	"github.com/skein-dev/skein/agent/object/cluster"
 )
 
 func TestHostDirectoriesAreNotBackedUp(t *testing.T) {
@@ -67,7 +66,7 @@ spec:
 // inPlace returns a project that writes to one path.
 func inPlace(namespace, path string) string {
 	return fmt.Sprintf(`
-{apiVersion: v1, kind: Namespace, metadata: {name: %[1]s}}
+{apiVersion: v1, kind: Namespace, metadata: {name: %[1]s, annotations: {com.docker.compose.project.config_files: compose.yaml}}}
 ---
 {apiVersion: skein.dev/v1, kind: ProjectPlacement, metadata: {name: project, namespace: %[1]s}, spec: {node: n1, directory: /srv/%[1]s, paths: [{path: %[2]s}]}}
 ---
@@ -84,23 +83,18 @@ spec:
       volumes: [{name: data, hostPath: {path: %[2]s}}]`, namespace, path)
 }
 
-func TestNoteNamesOnlyAPathThatCanBeConverted(t *testing.T) {
+func TestProjectInPlaceNeedsASchedule(t *testing.T) {
 	w := newWorld(t)
-
 	w.MustApply(inPlace("shop", "/srv/media"))
-	wantNote(t, w, neglect.Backup, `(/srv/media); keep your own backup, or convert it with "skein volume mirror /srv/media -n shop" [`)
+	wantNote(t, w, neglect.Backup, `shop has data in host directories without a backup schedule (/srv/media); run "skein backup create `)
 
-	w.MustApply(inPlace("blog", "/srv/media"))
-	w.MustApply(inPlace("wiki", "/srv/wiki"))
-	resp, err := w.Root.Status(t.Context(), &skeinv1.StatusRequest{Json: true})
-	if err != nil {
-		t.Fatal(err)
-	}
-	for _, want := range []string{"(/srv/media); keep your own backup [note/backup -n shop]", "(/srv/wiki); keep your own backup [note/backup -n wiki]"} {
-		if !strings.Contains(string(resp.GetJson()), want) {
-			t.Errorf("the status lacks %q:\n%s", want, resp.GetJson())
-		}
-	}
+	w.Put(&cluster.BackupSchedule{
+		ObjectMeta: metav1.ObjectMeta{Name: "daily", UID: "daily", CreationTimestamp: metav1.Now()}, Spec: cluster.BackupScheduleSpec{Schedule: "@daily"},
+	})
+	wantNote(t, w, neglect.Backup, "")
+
+	w.MustApply(inPlace("proxy", "/etc/letsencrypt"))
+	wantNote(t, w, neglect.Backup, "proxy has data in host directories, which skein does not back up (/etc/letsencrypt)")
 }
 
 func TestProjectsShareOneNote(t *testing.T) {
@@ -108,5 +102,5 @@ func TestProjectsShareOneNote(t *testing.T) {
 	for _, project := range []string{"blog", "git", "shop", "vault", "wiki"} {
 		w.MustApply(inPlace(project, "/srv/"+project+"/data"))
 	}
-	wantNote(t, w, neglect.Backup, "  5 projects have data in host directories, which skein does not back up (blog, git, shop and 2 more); keep your own backup [note/backup]\n")
+	wantNote(t, w, neglect.Backup, "  5 projects have data in host directories without a backup schedule (blog, git, shop and 2 more); run ")
 }

@@ -74,7 +74,7 @@ services:
     stop_grace_period: 1s
     command: [sh, -c, 'head -c 30m /dev/urandom >/d/bulk; while sleep 0.02; do wget -qO /d/t http://first/n && mv /d/t /d/n && sync /d/n /d; done']
     %s
-volumes: {a: %s, b: %[3]s}
+volumes: {one: %s, two: %[3]s}
 `
 
 func TestBackupHasOneInstantOfAProject(t *testing.T) {
@@ -92,18 +92,18 @@ func TestBackupHasOneInstantOfAProject(t *testing.T) {
 			1, `volumes: ["./a:/d"]`, `volumes: ["./b:/d"]`, "{}", applyInPlace, [2]string{"./a/n", "./b/n"},
 		},
 		"host path and volume on two nodes": {
-			2, `volumes: ["./a:/d"]`, `volumes: ["b:/d"]` + "\n    " + onSecond, "{}", applyInPlace, [2]string{"./a/n", "b:n"},
+			2, `volumes: ["./a:/d"]`, `volumes: ["two:/d"]` + "\n    " + onSecond, "{}", applyInPlace, [2]string{"./a/n", "two:n"},
 		},
 		"mirrored volumes on two nodes": {
-			3, `volumes: ["a:/d"]` + "\n    " + onFirst, `volumes: ["b:/d"]` + "\n    " + onSecond, "{x-skein: {mirrored: true, size: 200M}}",
+			3, `volumes: ["one:/d"]` + "\n    " + onFirst, `volumes: ["two:/d"]` + "\n    " + onSecond, "{x-skein: {mirrored: true, size: 200M}}",
 			"skein apply -f .",
-			[2]string{"a:n", "b:n"},
+			[2]string{"one:n", "two:n"},
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			c := startCheckoutLab(t, tt.nodes).newBackedUpCheckout(fmt.Sprintf(countingShop, tt.first, tt.second, tt.volume))
 			c.sh(tt.apply)
-			c.await(time.Minute, "the services to count", func() string { return c.try("exec", "-n", "shop", "second", "--", "cat", "/d/n").err })
+			c.await(time.Minute, "the services to count", func() string { return c.try("exec", "-n", "shop", "second", "--", "sh", "-c", "cat /d/n").err })
 
 			for range 2 {
 				c.without("different times", createHostBackup)

@@ -82,7 +82,7 @@ func (s *serverStory) moveIn() {
 	s.expectInSkein(storyProjects...)
 	s.shop.expectVersion("1")
 	s.gallery.expectVersion("1") // although its tag has moved
-	s.run(0, "skein status --check", "skein does not back up")
+	s.run(0, "skein status --check", "without a backup schedule")
 }
 
 func (s *serverStory) applyUnchangedFiles() {

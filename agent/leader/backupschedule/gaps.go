@@ -19,7 +19,8 @@ func gapsOf(contents *clusterbackup.Contents, busy []cluster.BusyProject, now ti
 	_, missing, unfrozen := contents.ClaimNames()
 	gaps := cluster.BackupGaps{
 		MissingClaims: missing, Unfrozen: append(unfrozen, contents.UnfrozenPaths()...), HostPaths: contents.HostPaths,
-		DamagedData: contents.DamagedClaimNames(), Omitted: omittedPaths(contents), Busy: busyProjects(contents, busy, now),
+		DamagedData: contents.DamagedClaimNames(),
+		Covered:     coveredProjects(contents), Omitted: omittedPaths(contents), Busy: busyProjects(contents, busy, now),
 	}
 	if len(contents.Missing) > 0 {
 		gaps.Reason = contents.Missing[0].Reason
@@ -36,6 +37,21 @@ func gapsOf(contents *clusterbackup.Contents, busy []cluster.BusyProject, now ti
 		gaps.Split = append(gaps.Split, instant.Namespace)
 	}
 	return gaps
+}
+
+// coveredProjects includes the projects whose paths are all left out on purpose.
+func coveredProjects(contents *clusterbackup.Contents) []string {
+	covered, lacking := contents.PathProjects()
+	for _, p := range contents.OmittedPaths {
+		if p.Undecided {
+			lacking = append(lacking, p.Namespaces()...)
+		} else {
+			covered = append(covered, p.Namespaces()...)
+		}
+	}
+
+	slices.Sort(covered)
+	return slices.DeleteFunc(slices.Compact(covered), func(project string) bool { return slices.Contains(lacking, project) })
 }
 
 // omittedPaths lists the undecided paths first.

@@ -22,6 +22,8 @@ type BackupGaps struct {
 	// DamagedData has the claims with data that was already damaged on their volumes.
 	DamagedData []string `json:"damagedData,omitempty"`
 
+	// Covered has the projects with host paths, if none of those is missing or undecided.
+	Covered []string `json:"covered,omitempty"`
 	// Omitted has the host paths of projects that are left out on purpose.
 	Omitted []OmittedPath `json:"omitted,omitempty"`
 	Split   []string      `json:"split,omitempty"` // the projects whose data is not from one instant

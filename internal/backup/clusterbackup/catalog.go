@@ -256,7 +256,7 @@ func summarize(ctx context.Context, store Store, b *Listed) (*summary, []packUse
 	s := &summary{
 		ID: b.ID, Stamp: b.stamp(), Owner: r.owner(), Time: r.Time, Namespace: r.Namespace,
 		Claims: append(slices.Clip(r.Claims), r.Paths...), Missing: slices.Concat(r.Missing, r.MissingPaths),
-		MissingImageHashes: r.MissingImageHashes, Incomplete: r.Incomplete() || r.Split > 0, Damaged: b.checkSizes() != nil || err != nil, Invalid: err != nil,
+		MissingImageHashes: r.MissingImageHashes, Incomplete: r.Incomplete() || len(r.Projects.Split) > 0, Damaged: b.checkSizes() != nil || err != nil, Invalid: err != nil,
 		DamagedData: r.DamagedData,
 	}
 	if r.Packs != nil {

@@ -130,8 +130,8 @@ type Record struct {
 	// Paths and MissingPaths are like Claims and Missing, for host paths; see HashPath.
 	Paths        []string `json:"paths,omitempty"`
 	MissingPaths []string `json:"missingPaths,omitempty"`
-	// Split is the number of projects whose data is not from one instant.
-	Split int `json:"split,omitempty"`
+	Split        int      `json:"split,omitempty"` // the length of Projects.Split
+	Projects     Projects `json:"projects,omitzero"`
 }
 
 // Incomplete reports whether the backup lacks the data of a claim, a host path or a pushed image.

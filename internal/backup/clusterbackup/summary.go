@@ -111,7 +111,8 @@ func (r *Record) summarize(c *Contents) {
 	r.MissingImageHashes = r.hashImages(c.MissingImages)
 	r.RestoredFrom = c.RestoredFrom
 	r.Paths, r.MissingPaths = r.hashPaths(c)
-	r.Split = len(c.SplitProjects())
+	r.Projects = r.hashProjects(c)
+	r.Split = len(r.Projects.Split)
 
 	switch {
 	case len(r.Paths)+len(r.MissingPaths) > 0:
@@ -135,7 +136,7 @@ func (c *Contents) matchesSummary(r *Record) bool {
 		return false
 	}
 	return slices.Equal(r.Claims, want.Claims) && slices.Equal(r.Missing, want.Missing) && slices.Equal(r.Unfrozen, want.Unfrozen) &&
-		slices.Equal(r.Paths, want.Paths) && slices.Equal(r.MissingPaths, want.MissingPaths) && r.Split == want.Split &&
+		slices.Equal(r.Paths, want.Paths) && slices.Equal(r.MissingPaths, want.MissingPaths) && r.Projects.equal(want.Projects) &&
 		r.MissingImages == want.MissingImages && slices.Equal(r.MissingImageHashes, want.MissingImageHashes) &&
 		slices.Equal(r.DamagedData, want.DamagedData) && slices.Equal(r.RestoredFrom, want.RestoredFrom) && c.checkClaimNames() == nil
 }
