@@ -82,6 +82,6 @@ func (r *releaseBench) createFirstBackup() error {
 	dir := filepath.Join(r.b.dir, "backups")
 	defer func() { _ = os.RemoveAll(dir) }()
 
-	_, err = r.skein("backup", "create", dir, "--incremental", "--recipient", identity.Recipient().String())
+	_, err = r.skein("backup", "create", dir, "--new-destination", "--recipient", identity.Recipient().String())
 	return err
 }

@@ -233,8 +233,8 @@ func TestClaimWithoutBackupsGetsAnError(t *testing.T) {
 		"an earlier CLI":    {Namespace: "shop", Claim: "data"},
 	} {
 		_, err := s.admin.ListBackups(t.Context(), req)
-		if info := apitest.WantError(t, err, connect.CodeFailedPrecondition, backend.ExitFailed); !strings.Contains(info.GetHint(), "--incremental") {
-			t.Errorf("%s: the hint is %q, want an incremental cluster backup", name, info.GetHint())
+		if info := apitest.WantError(t, err, connect.CodeFailedPrecondition, backend.ExitFailed); !strings.Contains(info.GetHint(), "--schedule") {
+			t.Errorf("%s: the hint is %q, want a scheduled cluster backup", name, info.GetHint())
 		}
 	}
 }
