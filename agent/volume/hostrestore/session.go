@@ -401,14 +401,20 @@ func (e *entry) prepareSwitch(replace bool, now time.Time) (err error) {
 		}
 	}
 
+	e.Aside = e.chooseAside(now)
+	return nil
+}
+
+// chooseAside returns an unused name for the path's files.
+func (e *entry) chooseAside(now time.Time) string {
 	for ; ; now = now.Add(time.Second) {
 		stamp := now.UTC().Format("20060102-150405")
-		e.Aside = path.Join(path.Dir(e.Path), withSuffix(path.Base(e.Path), ".replaced-"+stamp))
+		aside := path.Join(path.Dir(e.Path), withSuffix(path.Base(e.Path), ".replaced-"+stamp))
 		if inplace.Within(e.Work, e.Path) {
-			e.Aside = path.Join(e.Path, asidePrefix+stamp)
+			aside = path.Join(e.Path, asidePrefix+stamp)
 		}
-		if unix.Lstat(e.Aside, new(unix.Stat_t)) != nil {
-			return nil
+		if unix.Lstat(aside, new(unix.Stat_t)) != nil {
+			return aside
 		}
 	}
 }
