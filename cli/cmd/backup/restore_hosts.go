@@ -107,6 +107,11 @@ func mountsIn(p clusterbackup.UnsavedPath) (mounts []string) {
 
 // inspect decides what happens to each host path. It changes nothing. The caller must call close.
 func (h *hostRestore) inspect(ctx context.Context) error {
+	isRequested := len(h.start.GetHosts().GetPathNodes())+len(h.start.GetHosts().GetNodes())+len(h.backup.Contents.MissingPaths) > 0
+	if isRequested && h.plan == nil { // release 0.7.0 would start the services without their files
+		return clierr.Failed("upgrade the cluster", "the cluster's version can neither restore host paths nor replace a node; nothing was changed")
+	}
+
 	for _, part := range h.backup.Contents.Of(clusterbackup.HostPath) {
 		if h.inScope(part.Path.Uses) {
 			h.paths = append(h.paths, &hostPath{SavedPath: part.Path, part: part, call: h.callFor(part.Path.Node)})
