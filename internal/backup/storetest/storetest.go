@@ -109,7 +109,7 @@ func testRanges(t *testing.T, store clusterbackup.Store) {
 
 	for _, r := range []struct{ offset, length int64 }{{0, 1}, {0, size}, {7, 100}, {5, 4 << 20}, {size - 1, 1}} {
 		got, err := readAll(store.OpenRange(t.Context(), Pack, r.offset, r.length))
-		if want := data[r.offset:r.offset+r.length]; err != nil || !bytes.Equal(got, want) {
+		if want := data[r.offset : r.offset+r.length]; err != nil || !bytes.Equal(got, want) {
 			t.Errorf("OpenRange(%d, %d) read %d bytes (%v), want %d stored ones", r.offset, r.length, len(got), err, len(want))
 		}
 	}
