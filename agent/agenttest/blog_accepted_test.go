@@ -3,9 +3,20 @@ package agenttest
 import (
 	"strings"
 	"testing"
+	"time"
 )
 
-const withoutVolumes = "\nservices: {db: {volumes: !reset []}, worker: {volumes: !reset []}}"
+const withoutVolumes = `
+services:
+  db: {volumes: !reset []}
+  worker: {volumes: !reset []}`
+
+// pinMigration gives the migration an image of its own, so that an update of the application runs none.
+// The override must end with its services.
+func (b *blog) pinMigration() {
+	b.registry.push("migrate:1", "0")
+	b.override += "\n  migrate: {image: registry.test/migrate:1}"
+}
 
 // publishHalfway moves the tag of version 1, and returns while the update's migration runs.
 func (b *blog) publishHalfway(build string) {
@@ -105,8 +116,9 @@ func TestApplyRepeatsNoMigrationAfterAnUpdateWithoutVolumes(t *testing.T) {
 
 		b.publishHalfway("1" + flawMark + shopWeb)
 		migrations := b.starts(shopMigrate)
-		b.expectExit(b.launchApply(b.ci, "1"), 0, "waiting for release 3")
-		b.expectText(strings.Join(b.containers(shopWeb), " "), "app:1#0")
+		b.expectExit(b.launchApply(b.ci, "1"), exitPending, "waiting for release 3", "not rolled back because a migration has run")
+		b.expectText(strings.Join(b.containers(shopWeb), " "), "app:1#0") // the old Pod keeps serving
+		b.expectText(strings.Join(b.containers(shopWorker), " "), "app:1#1")
 		if more := b.starts(shopMigrate) - migrations; more > 0 {
 			b.test.Errorf("%d more migrations have run", more)
 		}
@@ -135,13 +147,40 @@ func TestStoppedServiceDoesNotPassAnUpdateWithoutVolumes(t *testing.T) {
 	skipUnlessLong(t)
 	inBlog(t, func(b *blog) {
 		b.override = followingKey + withoutVolumes
+		b.pinMigration()
 		b.expectExit(b.launchApply(b.owner, "1"), 0)
 
-		b.publishHalfway("1" + flawMark + shopWeb)
+		b.registry.push("app:1", "1"+flawMark+shopWeb)
+		b.await("the new version of web starts", func() string {
+			if !strings.Contains(strings.Join(b.containers(shopWeb), " "), "app:1#1") {
+				return "it does not"
+			}
+			return ""
+		})
 		b.manage("scale", "deploy/web", "--replicas", "0")
 		b.awaitOutput("web was stopped before its new version was ready", "rollout", "status")
 
 		b.manage("scale", "deploy/web", "--replicas", "1")
 		b.expectText(strings.Join(b.containers(shopWeb), " "), "app:1#0")
+	})
+}
+
+func TestStoppedServiceDoesNotPassAnUpdateThatHasMigrated(t *testing.T) {
+	inBlog(t, func(b *blog) {
+		b.override = followingKey + withoutVolumes
+		b.expectExit(b.launchApply(b.owner, "1"), 0)
+
+		b.publishHalfway("1" + flawMark + shopWeb)
+		b.manage("scale", "deploy/web", "--replicas", "0")
+		status := b.awaitOutput("release 3 of project blog: failed", "rollout", "status")
+		b.expectText(status, "web was stopped before its new version was ready")
+		b.expectText(b.manage("get", "deploy/web", "-o", "json"), buildDigest("app:1#1"+flawMark+shopWeb))
+
+		// The next leader has never seen the service run.
+		leader := b.leader()
+		b.Kill(leader)
+		b.Start(leader)
+		b.pass(time.Minute)
+		b.awaitOutput("release 3 of project blog: failed", "rollout", "status")
 	})
 }

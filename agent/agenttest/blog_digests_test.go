@@ -198,6 +198,7 @@ func TestUpdateWithoutVolumesFollowsARollback(t *testing.T) {
 services:
   db: {volumes: !override ["db:/data:ro"]}
   worker: {volumes: !override ["./worker.conf:/worker.conf:ro"]}`
+		b.pinMigration()
 		b.deploy("1")
 
 		b.registry.push("app:1", "1"+flawMark+shopWeb)

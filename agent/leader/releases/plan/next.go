@@ -122,17 +122,16 @@ func (p *planner) judgeUpdate(s *release.Step, seen Status, late bool) {
 	timedOut := late && !hasOwnDeadline && !jobStarted
 	isChecked := len(p.Updates) > 0 || p.Review != nil
 	unproven := s.In(release.StepUpdating, release.StepFailed) || p.awaitsReview()
-	stoppedUnproven := seen.Stopped && seen.WasStarted && unproven
+	wasStarted := seen.WasStarted || s.In(release.StepFailed) // possibly under another leader
+	stoppedUnproven := seen.Stopped && wasStarted && unproven
 
 	switch {
 	case s.Service == "", s.KeptStopped, s.Final:
 	case seen.Health == RolledBack:
 		s.KeepsTemplate = s.NewProgram || s.Unproven
 		p.rollBack(s, seen)
-	case stoppedUnproven && isChecked && p.mayReturn(s): // without Pods, any version is healthy
-		s.State = release.StepReturning
-		s.Problem = problem(release.CauseInterrupted, s, "service "+s.Service+" was stopped before its new version was ready", "")
-		p.HaltFor(s.Problem)
+	case stoppedUnproven && isChecked && p.Previous != 0: // without Pods, any version is healthy
+		p.rejectStopped(s)
 	case seen.Health == Healthy:
 		s.State = release.StepUpdated
 		s.Problem = nil
@@ -143,6 +142,21 @@ func (p *planner) judgeUpdate(s *release.Step, seen Status, late bool) {
 		s.State = release.StepUpdated
 	case seen.Health == Failed, timedOut:
 		p.fail(s, seen)
+	}
+}
+
+// rejectStopped handles a service that a user has stopped before its new version has passed. It gets its
+// earlier version. If the data may no longer suit that, it counts as failed until the new one is ready.
+func (p *planner) rejectStopped(s *release.Step) {
+	message := "service " + s.Service + " was stopped before its new version was ready"
+	switch {
+	case p.mayReturn(s):
+		s.State = release.StepReturning
+		s.Problem = problem(release.CauseInterrupted, s, message, "")
+		p.HaltFor(s.Problem)
+	case !s.In(release.StepFailed):
+		s.State = release.StepFailed
+		s.Problem = problem(release.CauseNotReady, s, message, "")
 	}
 }
 
