@@ -144,6 +144,19 @@ func TestHintsOfAFailedRollout(t *testing.T) {
 	})
 }
 
+func TestHintRetriesAFailedRelease(t *testing.T) {
+	skipUnlessLong(t)
+	inBlog(t, func(b *blog) {
+		b.override = "services: {web: {environment: {COLOR: red}}}"
+		b.breakAlso(func(i *instance) bool { return i.version["COLOR"] == "red" })
+		b.expectExit(b.launchApply(b.owner, "1"), exitRolledBack, "to retry, apply the project again")
+
+		b.breakAlso(nil)
+		b.expectExit(b.launchApply(b.owner, "1"), 0)
+		b.expectColor("red")
+	})
+}
+
 func TestHintRollsBackAFailedRollout(t *testing.T) {
 	skipUnlessLong(t)
 	inBlog(t, func(b *blog) {

@@ -192,7 +192,7 @@ func (dg *Diagnoser) rolloutOutcome(s *Progress, rollout *object.Rollout) {
 		}
 		s.ExitCode = backend.ExitPending
 		s.Error = message
-		s.Hint = failureHint(rollout)
+		s.Hint = dg.failureHint(rollout)
 		if dg.returnedWithMore(d) || dg.isHeld(d.Namespace) {
 			s.Hint = `for details, run "skein explain ` + name + `"; to retry, apply the project again`
 		}
@@ -284,15 +284,28 @@ func (dg *Diagnoser) isHeld(namespace string) bool {
 	return err == nil && h.Hold != nil
 }
 
+// changedSinceRelease reports whether a command such as "set env" has changed the template of a Compose
+// service. An apply does not retry such a change, because the project's files lack it.
+func (dg *Diagnoser) changedSinceRelease(d *appsv1.Deployment) bool {
+	h, err := object.ReadHistory(dg.Cfg.Consensus.Store(), object.ProjectHistoryKey(d.Namespace))
+	if err != nil || h.Run == nil {
+		return false // it only affects a hint
+	}
+
+	step := h.Run.Step(d.Name)
+	template, _ := object.PodTemplateOf(d)
+	return step != nil && step.Program != object.ProgramHash(template)
+}
+
 // failureHint returns the hint for a failed revision.
-func failureHint(rollout *object.Rollout) string {
+func (dg *Diagnoser) failureHint(rollout *object.Rollout) string {
 	d := rollout.Deployment
 	name := "deploy/" + d.Name + backend.NamespaceFlag(d.Namespace)
 	hint := `for details, run "skein explain ` + name + "\""
 	switch failed := rollout.Desired(); {
 	case rollout.Hazard() != "":
 		return hint // an undo without the data could damage it
-	case object.IsRolledBackService(d):
+	case object.IsRolledBackService(d) && !dg.changedSinceRelease(d):
 		return hint + "; to retry, apply the project again"
 	case apps.Progress(d).Reason == object.ReasonRolledBack && failed != nil:
 		return fmt.Sprintf(`%s; retry with "skein rollout undo %s --to-revision %d"`, hint, name, failed.Spec.Number)
