@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"flag"
 	"fmt"
+	"log"
 	"math/rand/v2"
 	"os"
 	"path/filepath"
@@ -33,7 +34,14 @@ func TestMain(m *testing.M) {
 			_ = os.Unsetenv(name) // the name is valid
 		}
 	}
-	_ = os.Setenv("SKEIN_CONFIG", "testdata/no-such-config")
+
+	// The CLI records the destinations of backups next to its config.
+	configDir, err := os.MkdirTemp("", "agenttest-config")
+	if err != nil {
+		log.Fatal(err)
+	}
+	defer os.RemoveAll(configDir)
+	_ = os.Setenv("SKEIN_CONFIG", filepath.Join(configDir, "no-such-config"))
 
 	m.Run()
 }

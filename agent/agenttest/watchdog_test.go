@@ -54,6 +54,7 @@ func TestStoppedClockFailsWithStacks(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			child := exec.CommandContext(t.Context(), os.Args[0], "-test.run", pattern, "-test.timeout", "1m", "-stall", name, "-keep", t.TempDir())
+			child.Env = append(os.Environ(), "TMPDIR="+t.TempDir()) // it panics, and so deletes no files
 			output, err := child.CombinedOutput()
 			if err == nil {
 				t.Error("the simulation has passed")
