@@ -38,10 +38,6 @@ func TestBackupWithLostNodeSavesTheRest(t *testing.T) {
 	b.killUnpredicted("the test is about the backup", victim)
 	b.awaitNode(dataTimeout, victim, "Unknown NodeLost")
 
-	// A self-contained backup cannot record what is missing.
-	b.expectError(1, "--incremental saves everything else", "backup", "create", b.destination, "--recipient", b.key.recipient)
-	b.checkListed(complete)
-
 	got := b.try(b.createArgs()...)
 	id := strings.TrimSpace(got.out)
 	if got.code != 1 || id == "" {

@@ -58,12 +58,11 @@ func TestHintsOfIncompleteBackupsWork(t *testing.T) {
 	const location = " backups/ -n shop --passphrase-file pass"
 	c := startCheckoutLab(t, 2).newCheckout(shopOnDirectory)
 	c.storeOrdersOnN2()
-	c.sh("echo a long enough passphrase >pass; skein backup create --incremental" + location)
+	c.sh("echo a long enough passphrase >pass; skein backup create" + location)
 
 	c.killUnpredicted("the test is about hints", "n2")
 	c.awaitNode(recoveryTimeout, "n2", "Unknown NodeLost")
-	c.exits(1, "skein backup create --incremental"+location, "is incomplete")
-	c.paste(c.exits(1, "skein backup create"+location), "--node-is-off")
+	c.paste(c.exits(1, "skein backup create"+location, "is incomplete"), "--node-is-off")
 	c.awaitOrders()
 
 	c.sh("skein node rm n2; skein down; skein volume rm data -n shop --now")

@@ -6,9 +6,11 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 	"testing"
+	"time"
 
 	"golang.org/x/sys/unix"
 	corev1 "k8s.io/api/core/v1"
@@ -47,7 +49,8 @@ type stagedLab struct {
 	*lab
 	user     *remoteUser
 	restore  []string // the arguments of the command
-	lastPart string   // the backup's file with the data of the last application
+	lastList string   // the backup's file that a restore opens first for the last application
+	lastPack string   // a pack that has only data of the last application
 	saved    string   // the files in the backup
 	newer    string   // the files, objects and Pods that a failed restore must leave
 }
@@ -111,17 +114,34 @@ func startStagedLab(t *testing.T) *stagedLab {
 	destination := t.TempDir()
 	s.skein("backup", "create", destination, "--recipient", key.recipient)
 	s.restore = []string{"backup", "restore", destination, "--identity-file", key.file, "--replace", "--timeout", "2m"}
-	s.check(filepath.Walk(destination, func(path string, info os.FileInfo, err error) error {
-		if err == nil && info.Size() >= lastVolumeMiB<<20 {
-			s.lastPart = path
-		}
-		return err
-	}))
+	s.findLastFiles(destination)
 
 	s.apply(`{apiVersion: v1, kind: ConfigMap, metadata: {name: settings}, data: {version: newer}}`)
 	s.writeFiles()
 	s.newer = s.describeAll()
 	return s
+}
+
+// findLastFiles sets lastList and lastPack.
+func (s *stagedLab) findLastFiles(destination string) {
+	s.Helper()
+	lists, err := filepath.Glob(filepath.Join(destination, "*", "volumes-*.list.zst.age"))
+	s.check(err)
+	packs, err := filepath.Glob(filepath.Join(destination, "packs", "*", "*.age"))
+	s.check(err)
+	if len(lists) != len(stagedApps) || len(packs) < 5 {
+		s.Fatalf("the backup has the lists %v and the packs %v", lists, packs)
+	}
+	s.lastList = lists[len(lists)-1]
+
+	// All other data is smaller than one pack, so it is in the first or the last ones.
+	written := func(pack string) time.Time {
+		info, err := os.Stat(pack)
+		s.check(err)
+		return info.ModTime()
+	}
+	slices.SortFunc(packs, func(a, b string) int { return written(a).Compare(written(b)) })
+	s.lastPack = packs[len(packs)/2]
 }
 
 func (s *stagedLab) adminToken() string {
@@ -159,13 +179,13 @@ func (s *stagedLab) describeAll() string {
 	return text + s.describeData()
 }
 
-// flipLastPart inverts a byte near the end of the last volume.
+// flipLastPart inverts a byte of the last volume.
 func (s *stagedLab) flipLastPart() {
 	s.Helper()
-	data, err := os.ReadFile(s.lastPart)
+	data, err := os.ReadFile(s.lastPack)
 	s.check(err)
-	data[len(data)-1000] ^= 0xff
-	s.check(os.WriteFile(s.lastPart, data, 0o600))
+	data[len(data)/2] ^= 0xff
+	s.check(os.WriteFile(s.lastPack, data, 0o600))
 }
 
 // restoreWithPause calls during when all volumes but the last are staged.
@@ -173,7 +193,7 @@ func (s *stagedLab) restoreWithPause(during func(cli *os.Process)) result {
 	s.Helper()
 
 	// The lease makes the command wait when it opens the file.
-	leased, err := os.Open(s.lastPart)
+	leased, err := os.Open(s.lastList)
 	s.check(err)
 	defer leased.Close()
 	_, err = unix.FcntlInt(leased.Fd(), unix.F_SETLEASE, unix.F_WRLCK)

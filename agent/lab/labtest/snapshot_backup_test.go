@@ -181,7 +181,7 @@ func TestMirroredVolumesAreBackedUpFromSnapshot(t *testing.T) {
 	// new contents with its old size.
 	s.shell("echo 1000000 | tee /data/count >/logs/count")
 
-	for _, format := range []backupFormat{s.toFile(), s.toBucket(), s.ofCluster("full"), s.ofCluster("incremental", "--incremental")} {
+	for _, format := range []backupFormat{s.toFile(), s.toBucket(), s.ofCluster("incremental", "--incremental")} {
 		large := s.overwriteLarge(8)
 		s.shell("echo " + format.name + " | tee /data/version >/logs/version") // without a sync
 

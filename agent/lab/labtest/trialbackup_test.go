@@ -66,7 +66,7 @@ func TestClusterBackupsOutlastATrial(t *testing.T) {
 	}
 }
 
-// suspendBackup starts a full backup, and suspends its client within the first large volume.
+// suspendBackup starts a first backup, and suspends its client within the first large volume.
 func (l *lab) suspendBackup(dir, passphrase string) (finish func()) {
 	var output bytes.Buffer
 	cmd := l.command("skein", "backup", "create", dir, "--passphrase-file", passphrase)
