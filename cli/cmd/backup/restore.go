@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"runtime/debug"
 	"slices"
 	"strings"
 	"time"
@@ -348,6 +349,8 @@ func openClusterRestore(s *cmdutil.Session, c *cli.Context, location *backupLoca
 	if err != nil {
 		return nil, err
 	}
+	debug.FreeOSMemory() // after a passphrase, the heap would otherwise grow to twice the 256 MiB of scrypt
+
 	record := chosen.Record
 	r := &clusterRestore{Session: s, backup: chosen, out: s.Text(), start: &skeinv1.RestoreClusterStart{
 		BackupId: record.ID, Namespace: backupNamespace(s, c), Replace: c.Bool("replace"), SkipExisting: c.Bool("skip-existing"),
