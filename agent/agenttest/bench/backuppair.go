@@ -31,6 +31,7 @@ type backupPair struct {
 	recipient string
 	identity  string // decrypts for recipient
 	pages     pageSet
+	namespace string // limits skein's backups; may be empty
 }
 
 // backupSamples has one value for each backup, in seconds or MB.
@@ -51,12 +52,17 @@ func (l *lab) newBackupPair(pattern string) (*backupPair, error) {
 	if err != nil || len(volumes) != 1 {
 		return nil, errors.Join(err, fmt.Errorf("found the volumes %v, want one", volumes))
 	}
+	return l.newPairFor(volumes[0], 0)
+}
+
+// newPairFor returns a pair for a directory. If roundTrip is not 0, the destinations are on an SFTP server.
+func (l *lab) newPairFor(volume string, roundTrip time.Duration) (*backupPair, error) {
 	identity, err := age.GenerateX25519Identity() // a passphrase would add 256 MiB for scrypt
 	if err != nil {
 		return nil, err
 	}
 	p := &backupPair{
-		lab: l, volume: volumes[0], dir: filepath.Join(l.b.dir, "backups"), recipient: identity.Recipient().String(),
+		lab: l, volume: volume, dir: filepath.Join(l.b.dir, "backups"), recipient: identity.Recipient().String(),
 		identity: identity.String(),
 		pages:    pageSet{seed: maphash.MakeSeed(), hashes: map[uint64]struct{}{}},
 	}
@@ -72,6 +78,21 @@ func (p *backupPair) restic(args ...string) *exec.Cmd {
 	cmd := exec.CommandContext(p.lab.ctx, "restic", args...)
 	cmd.Env = append(os.Environ(), "RESTIC_PASSWORD=bench", "RESTIC_REPOSITORY="+filepath.Join(p.dir, "restic"), "RESTIC_CACHE_DIR="+filepath.Join(p.dir, "cache"))
 	return cmd
+}
+
+func (p *backupPair) skein(args ...string) *exec.Cmd {
+	cmd := exec.CommandContext(p.lab.ctx, filepath.Join(p.lab.b.bin, "skein"), args...)
+	cmd.Env = p.lab.env
+	return cmd
+}
+
+// createCommand has --incremental, which earlier releases need.
+func (p *backupPair) createCommand() *exec.Cmd {
+	args := []string{"backup", "create", filepath.Join(p.dir, "skein"), "--incremental", "--recipient", p.recipient}
+	if p.namespace != "" {
+		args = append(args, "-n", p.namespace)
+	}
+	return p.skein(args...)
 }
 
 // backUp runs both programs. It first reads the volume into the page cache. restic runs directly
@@ -103,10 +124,7 @@ func (p *backupPair) backUpWithSkein(f *backupFigures) error {
 	}
 	_, before := peaks(all)
 
-	destination := filepath.Join(p.dir, "skein")
-	cmd := exec.CommandContext(p.lab.ctx, filepath.Join(p.lab.b.bin, "skein"), "backup", "create", destination, "--incremental", "--recipient", p.recipient)
-	cmd.Env = p.lab.env
-	if err := f.skein.measure(cmd, destination); err != nil {
+	if err := f.skein.measure(p.createCommand(), filepath.Join(p.dir, "skein")); err != nil {
 		return err
 	}
 

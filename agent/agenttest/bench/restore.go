@@ -133,18 +133,24 @@ func (o *restoreOutput) Write(b []byte) (int, error) {
 	return len(b), nil
 }
 
-func (p *backupPair) restoreWithSkein(saved int64) (times restoreTimes, err error) {
+// restoreCommand prepares a restore of skein's newest backup.
+func (p *backupPair) restoreCommand(flags ...string) (*exec.Cmd, error) {
 	key := filepath.Join(p.dir, "identity")
 	if err := os.WriteFile(key, []byte(p.identity), 0o600); err != nil {
-		return times, err
+		return nil, err
 	}
-	if err := p.settle("skein"); err != nil {
+
+	args := []string{"backup", "restore", filepath.Join(p.dir, "skein"), "--identity-file", key}
+	return p.skein(append(args, flags...)...), p.settle("skein")
+}
+
+func (p *backupPair) restoreWithSkein(saved int64) (times restoreTimes, err error) {
+	cmd, err := p.restoreCommand()
+	if err != nil {
 		return times, err
 	}
 
 	var out restoreOutput
-	cmd := exec.CommandContext(p.lab.ctx, filepath.Join(p.lab.b.bin, "skein"), "backup", "restore", filepath.Join(p.dir, "skein"), "--identity-file", key)
-	cmd.Env = p.lab.env
 	cmd.Stdout = &out
 	cmd.Stderr = &out
 

@@ -151,7 +151,7 @@ func createClusterBackup(s *cmdutil.Session, c *cli.Context) error {
 	if c.Bool("quiet") {
 		fmt.Fprintln(s.Stdout, record.ID)
 	} else {
-		printOmitted(s, contents)
+		printProjects(s, contents)
 		fmt.Fprintf(s.Text(), "%s of %s created in %s: %s, %s\n", backupName(record), backupScope(record.Namespace), location.name, backupSummary(contents), backupSize(record))
 	}
 	return reportMarks(c.Context, s, location, record, contents, missingHint(contents))

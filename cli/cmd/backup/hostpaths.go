@@ -59,8 +59,13 @@ func projectWarnings(contents *clusterbackup.Contents) (warnings []string) {
 	return warnings
 }
 
-// printOmitted lists the host paths that a new backup leaves out on purpose.
-func printOmitted(s *cmdutil.Session, contents *clusterbackup.Contents) {
+// printProjects lists the pauses of a new backup, and the host paths that it leaves out on purpose.
+func printProjects(s *cmdutil.Session, contents *clusterbackup.Contents) {
+	for _, instant := range contents.Instants {
+		if instant.Pause > 0 {
+			fmt.Fprintf(s.Stderr, "paused project %s for %s\n", textutil.Sanitize(instant.Namespace), instant.Pause)
+		}
+	}
 	for _, p := range contents.OmittedPaths {
 		if !p.Undecided {
 			fmt.Fprintln(s.Stderr, textutil.Sanitize("left out "+p.String()+": "+p.Reason))
