@@ -61,8 +61,12 @@ func (l *lab) newPairFor(volume string, roundTrip time.Duration) (*backupPair, e
 	if err != nil {
 		return nil, err
 	}
+	dir, err := os.MkdirTemp(l.b.dir, "backups") // skein takes a reused, empty path for a missing disk
+	if err != nil {
+		return nil, err
+	}
 	p := &backupPair{
-		lab: l, volume: volume, dir: filepath.Join(l.b.dir, "backups"), recipient: identity.Recipient().String(),
+		lab: l, volume: volume, dir: dir, recipient: identity.Recipient().String(),
 		identity: identity.String(),
 		pages:    pageSet{seed: maphash.MakeSeed(), hashes: map[uint64]struct{}{}},
 	}

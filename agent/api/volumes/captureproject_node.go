@@ -67,7 +67,12 @@ func (h *projectPeerHandler) CaptureProject(ctx context.Context, caller skeinv1c
 	if err := h.authorize(ctx); err != nil {
 		return err
 	}
-	return h.reader.serveCapture(ctx, caller)
+
+	err := h.reader.serveCapture(ctx, caller)
+	if errors.Is(err, backupsource.ErrBusy) {
+		return backend.Errorf(connect.CodeAborted, backend.ExitFailed, "", "%v", err)
+	}
+	return err
 }
 
 // serveCapture is the callee's side of CaptureProject.
@@ -91,7 +96,7 @@ func (s *ProjectReader) serveCapture(ctx context.Context, caller stream[captureR
 	err = s.Local.Capture(ctx, start, w, &captureCaller{stream: caller, sink: sink})
 	_ = sink.offering.Wait() // only a capture that has failed leaves an offer
 	if errors.Is(err, backupsource.ErrBusy) {
-		return backend.Errorf(connect.CodeAborted, backend.ExitFailed, "", "%v", err)
+		return err
 	}
 	return backupError(err)
 }

@@ -191,3 +191,60 @@ func TestBackupsOfPostgreSQLInAHostDirectory(t *testing.T) {
 		}
 	}
 }
+
+// busyShop keeps changing a file that takes a while to read, and counts in another.
+const busyShop = `
+name: shop
+services:
+  app:
+    image: "shell:1"
+    stop_grace_period: 1s
+    command: [sh, -c, 'n=0; while :; do n=$$((n+1)); echo $$n | dd of=/data/table conv=notrunc 2>/dev/null; echo $$n >/data/t; mv /data/t /data/n; sleep 0.01; done']
+    volumes: ["./data:/data"]
+`
+
+func TestFailureDuringThePauseOfABackup(t *testing.T) {
+	l := startCheckoutLab(t, 1)
+	c := l.newBackedUpCheckout(busyShop)
+	c.sh("mkdir data; head -c 300M /dev/urandom >data/table; " + applyInPlace)
+	first := strings.TrimSpace(c.sh(createHostBackup + " -q"))
+
+	duringPause := func(fail func()) {
+		t.Helper()
+		cmd := l.command("skein", "backup", "create", filepath.Join(c.path, "../backups"), "--passphrase-file", filepath.Join(c.path, "../pass"))
+		l.check(cmd.Start())
+		exited := make(chan error, 1)
+		go func() { exited <- cmd.Wait() }()
+
+		for !l.hasFrozenPod("n1") {
+			select {
+			case err := <-exited:
+				t.Fatalf("the backup ended without a pause: %v", err)
+			case <-time.After(time.Millisecond):
+			}
+		}
+		fail()
+		if err := <-exited; err == nil {
+			t.Error("the interrupted backup succeeded")
+		}
+	}
+	expectRecovery := func() {
+		t.Helper()
+		c.sh(`before=$(cat data/n); for i in $(seq 300); do sleep 0.1; test "$(cat data/n)" = "$before" || exit 0; done; exit 1`)
+		c.sh(createHostBackup + "; skein backup verify ../backups --passphrase-file ../pass")
+		c.sh("skein backup verify ../backups --passphrase-file ../pass --from " + first)
+	}
+
+	duringPause(func() { l.killAgent("n1") })
+	expectRecovery()
+
+	duringPause(func() { l.killUnpredicted("the only node fails", "n1") })
+	l.lab("up")
+	l.awaitNode(recoveryTimeout, "n1", "True AgentReady")
+	expectRecovery()
+}
+
+func (l *lab) hasFrozenPod(node string) bool {
+	pods, _ := os.ReadDir(filepath.Join(l.dir, node, "data/keeper/memory/freezes")) // the first freeze creates it
+	return len(pods) > 0
+}

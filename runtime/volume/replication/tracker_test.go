@@ -162,9 +162,9 @@ func TestFrozenPassFindsAllChanges(t *testing.T) {
 		func() error { return unix.Rename(dir(), dir()) },
 		func() error { return unix.Renameat2(unix.AT_FDCWD, dir(), unix.AT_FDCWD, dir(), unix.RENAME_EXCHANGE) },
 	}
-	for range 25 {
+	for range 8 {
 		tree.capture(func() {
-			for done := 0; done < 4; {
+			for done := 0; done < 12; {
 				if operations[random.IntN(len(operations))]() == nil { // many name a file that does not exist
 					done++
 				}
