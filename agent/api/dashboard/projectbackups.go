@@ -102,7 +102,10 @@ func (s *server) backupFact(p *project, volumes []*object.BackupMember) (fact, e
 
 	if foreign := neglect.ForeignData(s.Backend, p.Name, p.workloads()); foreign != "" {
 		out.Tone = warning
-		out.Why = strings.TrimPrefix(out.Why+"; skein does not back up "+foreign, "; ")
+		if out.Why != "" {
+			out.Why += "; "
+		}
+		out.Why += "skein does not back up " + foreign
 	}
 	return out, nil
 }

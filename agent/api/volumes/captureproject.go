@@ -100,7 +100,7 @@ func (s *ProjectReader) CaptureProject(ctx context.Context, c Capture, sink bloc
 		defer n.close()
 	}
 
-	if err := storeAll(nodes, cancel); err != nil {
+	if err := storeAll(nodes); err != nil {
 		return err
 	}
 	var archives []Archive
@@ -156,6 +156,7 @@ func (s *ProjectReader) planCapture(c Capture, sink blocks.Sink) (nodes []*nodeC
 		n.start.Paths = append(n.start.Paths, path)
 	}
 
+	slices.SortFunc(nodes, func(a, b *nodeCapture) int { return strings.Compare(a.name, b.name) })
 	for _, n := range nodes {
 		n.start.Joint = len(nodes) > 1
 		n.start.FreezeMirrored = len(withMirrored) > 1
@@ -171,35 +172,48 @@ func (s *ProjectReader) isMirroredSource(src *skeinv1.BackupSource) bool {
 }
 
 // storeAll receives the nodes' blocks, and lets them take each step together.
-func storeAll(nodes []*nodeCapture, cancel context.CancelCauseFunc) error {
-	for {
-		var group errgroup.Group
-		for _, n := range nodes {
-			group.Go(func() error {
-				err := n.receiveStep()
-				if err != nil {
-					cancel(err) // thaws the Pods on the other nodes
-				}
-				return err
-			})
-		}
-		if err := group.Wait(); err != nil {
-			return err
-		}
-
+func storeAll(nodes []*nodeCapture) error {
+	err := together(nodes, (*nodeCapture).receiveStep)
+	for err == nil {
 		step := nodes[0].step
 		if slices.ContainsFunc(nodes, func(n *nodeCapture) bool { return n.step != step }) {
 			return errors.New("the nodes are at different steps of the backup")
 		}
-		if step == skeinv1.CaptureStep_CAPTURE_STEP_STORED {
+
+		switch step {
+		case skeinv1.CaptureStep_CAPTURE_STEP_STORED:
 			return nil
-		}
-		for _, n := range nodes {
-			if err := n.send(&captureRequest{}); err != nil {
-				return err
-			}
+		case skeinv1.CaptureStep_CAPTURE_STEP_READ, skeinv1.CaptureStep_CAPTURE_STEP_READY:
+			// The hooks and the freeze take a lock on each node. Two backups must take them in the same order.
+			err = inTurn(nodes, (*nodeCapture).advance)
+		default:
+			err = together(nodes, (*nodeCapture).advance)
 		}
 	}
+	return err
+}
+
+func together(nodes []*nodeCapture, do func(*nodeCapture) error) error {
+	var group errgroup.Group
+	for _, n := range nodes {
+		group.Go(func() error {
+			err := do(n)
+			if err != nil {
+				n.cancel(err) // thaws the Pods on the other nodes
+			}
+			return err
+		})
+	}
+	return group.Wait()
+}
+
+func inTurn(nodes []*nodeCapture, do func(*nodeCapture) error) error {
+	for _, n := range nodes {
+		if err := do(n); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // A nodeCapture is the caller's side of CaptureProject.
@@ -291,6 +305,14 @@ func (n *nodeCapture) receive() (*captureResponse, error) {
 			return nil, err
 		}
 	}
+}
+
+// advance lets the node continue to its next step.
+func (n *nodeCapture) advance() error {
+	if err := n.send(&captureRequest{}); err != nil {
+		return err
+	}
+	return n.receiveStep()
 }
 
 func (n *nodeCapture) receiveStep() error {

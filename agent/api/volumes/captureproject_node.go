@@ -3,6 +3,7 @@ package volumes
 import (
 	"context"
 	"errors"
+	"sync"
 	"time"
 
 	"connectrpc.com/connect/v2"
@@ -93,8 +94,9 @@ func (s *ProjectReader) serveCapture(ctx context.Context, caller stream[captureR
 	}
 
 	w := blocks.NewWriter((*blocks.Key)(start.GetBlockKey()), sink)
-	err = s.Local.Capture(ctx, start, w, &captureCaller{stream: caller, sink: sink})
-	_ = sink.offering.Wait() // only a capture that has failed leaves an offer
+	c := &captureCaller{stream: caller, sink: sink}
+	err = s.Local.Capture(ctx, start, w, c)
+	c.close()
 	if errors.Is(err, backupsource.ErrBusy) {
 		return err
 	}
@@ -119,6 +121,18 @@ func (c captureBlocks) Receive() (*blocksRequest, error) {
 type captureCaller struct {
 	stream stream[captureResponse, captureRequest]
 	sink   *offerSink
+
+	mu     sync.Mutex // held while sending, because a failed capture can leave an Await behind
+	closed bool
+}
+
+// close waits until nothing is being sent, and lets later calls fail.
+func (c *captureCaller) close() {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+
+	c.closed = true
+	_ = c.sink.offering.Wait() // only a capture that has failed leaves an offer
 }
 
 func (c *captureCaller) Await(step skeinv1.CaptureStep) error {
@@ -142,6 +156,12 @@ func (c *captureCaller) EndArchive(saved *skeinv1.SavedVolume, path *skeinv1.Sav
 }
 
 func (c *captureCaller) send(m *captureResponse) error {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+
+	if c.closed {
+		return context.Canceled
+	}
 	if err := c.sink.flush(); err != nil {
 		return err
 	}

@@ -123,7 +123,7 @@ func (c *projectCapture) store(ctx context.Context) error {
 	if err := c.readPaths(ctx); err != nil {
 		return err
 	}
-	if err := c.await(skeinv1.CaptureStep_CAPTURE_STEP_READ); err != nil {
+	if err := c.await(ctx, skeinv1.CaptureStep_CAPTURE_STEP_READ); err != nil {
 		return err
 	}
 
@@ -134,11 +134,20 @@ func (c *projectCapture) store(ctx context.Context) error {
 	return c.storeSnapshots(ctx, choose)
 }
 
-func (c *projectCapture) await(step skeinv1.CaptureStep) error {
+// await waits for the other nodes. It returns at the end of a freeze, even if they do not respond.
+func (c *projectCapture) await(ctx context.Context, step skeinv1.CaptureStep) error {
 	if !c.start.GetJoint() {
 		return nil
 	}
-	return c.caller.Await(step)
+
+	reached := make(chan error, 1)
+	go func() { reached <- c.caller.Await(step) }()
+	select {
+	case err := <-reached:
+		return err
+	case <-ctx.Done():
+		return context.Cause(ctx)
+	}
 }
 
 // freezePlan returns the data whose Pods run hooks, and the data whose Pods are frozen.
@@ -194,12 +203,12 @@ func (c *projectCapture) finishFrozen(ctx context.Context, cut mirror.Cut, freez
 			return err
 		}
 	}
-	if err := c.await(skeinv1.CaptureStep_CAPTURE_STEP_PREPARED); err != nil {
+	if err := c.await(ctx, skeinv1.CaptureStep_CAPTURE_STEP_PREPARED); err != nil {
 		return err
 	}
 
 	pause := func(ctx context.Context, readChanges func(context.Context) error) error {
-		if err := c.await(skeinv1.CaptureStep_CAPTURE_STEP_READY); err != nil {
+		if err := c.await(ctx, skeinv1.CaptureStep_CAPTURE_STEP_READY); err != nil {
 			return err
 		}
 
@@ -215,7 +224,7 @@ func (c *projectCapture) finishFrozen(ctx context.Context, cut mirror.Cut, freez
 }
 
 func (c *projectCapture) whileFrozen(ctx context.Context, cut mirror.Cut, readChanges func(context.Context) error) error {
-	if err := c.await(skeinv1.CaptureStep_CAPTURE_STEP_FROZEN); err != nil {
+	if err := c.await(ctx, skeinv1.CaptureStep_CAPTURE_STEP_FROZEN); err != nil {
 		return err
 	}
 	if err := readChanges(ctx); err != nil {
@@ -226,5 +235,5 @@ func (c *projectCapture) whileFrozen(ctx context.Context, cut mirror.Cut, readCh
 			return err
 		}
 	}
-	return c.await(skeinv1.CaptureStep_CAPTURE_STEP_CUT)
+	return c.await(ctx, skeinv1.CaptureStep_CAPTURE_STEP_CUT)
 }

@@ -62,7 +62,7 @@ type listedBackup struct {
 func newListedBackup(r *clusterbackup.Record) listedBackup {
 	item := listedBackup{
 		ID: r.ID, Time: r.Time, Namespace: r.Namespace, Schedule: r.Schedule, Cluster: r.Cluster, Size: r.Size(),
-		Incomplete: r.Incomplete(), MissingVolumes: len(r.Missing), MissingImages: r.MissingImages, MissingPaths: len(r.MissingPaths), SplitProjects: r.Split,
+		Incomplete: r.Incomplete(), MissingVolumes: len(r.Missing), MissingImages: r.MissingImages, MissingPaths: len(r.MissingPaths), SplitProjects: len(r.Projects.Split),
 		UnfrozenVolumes: len(r.Unfrozen), DamagedVolumes: r.CountDamagedClaims(), RestoredFrom: r.RestoredFrom,
 	}
 	if r.Packs != nil {
@@ -151,8 +151,8 @@ func notesCell(r *clusterbackup.Record) string {
 	if len(r.Unfrozen) > 0 {
 		notes = append(notes, "not frozen: "+pluralize(len(r.Unfrozen), "volume"))
 	}
-	if r.Split > 0 {
-		notes = append(notes, "not one instant: "+pluralize(r.Split, "project"))
+	if len(r.Projects.Split) > 0 {
+		notes = append(notes, "not one instant: "+pluralize(len(r.Projects.Split), "project"))
 	}
 	if n := r.CountDamagedClaims(); n > 0 {
 		notes = append(notes, "damaged data: "+pluralize(n, "volume"))

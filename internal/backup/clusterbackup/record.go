@@ -130,7 +130,6 @@ type Record struct {
 	// Paths and MissingPaths are like Claims and Missing, for host paths; see HashPath.
 	Paths        []string `json:"paths,omitempty"`
 	MissingPaths []string `json:"missingPaths,omitempty"`
-	Split        int      `json:"split,omitempty"` // the length of Projects.Split
 	Projects     Projects `json:"projects,omitzero"`
 }
 

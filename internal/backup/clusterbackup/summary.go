@@ -112,7 +112,6 @@ func (r *Record) summarize(c *Contents) {
 	r.RestoredFrom = c.RestoredFrom
 	r.Paths, r.MissingPaths = r.hashPaths(c)
 	r.Projects = r.hashProjects(c)
-	r.Split = len(r.Projects.Split)
 
 	switch {
 	case len(r.Paths)+len(r.MissingPaths) > 0:
