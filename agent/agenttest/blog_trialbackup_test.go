@@ -91,11 +91,11 @@ func TestClusterSnapshotHasTheObjectsBeforeATrial(t *testing.T) {
 	})
 }
 
-func TestArchiveBackupNamesATrialWithoutItsSnapshot(t *testing.T) {
+func TestClusterBackupOmitsATrialWithoutItsSnapshot(t *testing.T) {
 	inBlog(t, func(b *blog) {
 		create, _ := b.backupCommands()
 		b.loseSnapshotInTrial()
-		b.expectText(b.run(b.owner, create...), "project blog is closed", "keep an earlier backup")
+		b.expectExit(b.launch(b.owner, create...), exitFailed, "project blog is closed", "is incomplete: it lacks blog/db")
 	})
 }
 

@@ -158,8 +158,8 @@ var bugs = []bug{
 	{name: "a node's name is taken as proof that it has the data", seed: 3, edits: []edit{{
 		"agent/leader/volume/replica/reports/disks.go", "err != nil || places.Inventory == nil {", "BUG || err != nil || places.Inventory == nil {",
 	}}},
-	{name: "a damaged full backup is extended", seed: 7, edits: []edit{{
-		"agent/volume/backup/chain.go", "if !usable || outgrown {", "if !usable && !(BUG && asDamage(err) != nil) || outgrown {",
+	{name: "a backup reuses a pack that is marked as damaged", seed: 22, edits: []edit{{
+		"internal/backup/clusterbackup/reuse.go", "; marked || !hasPack", "; marked && !BUG || !hasPack",
 	}}},
 	{name: "status ignores a failed verification", seed: 1, edits: []edit{{
 		"agent/api/volumes/verify.go", "if err != nil || out.GetBackup() == nil {", "if BUG || err != nil || out.GetBackup() == nil {",
