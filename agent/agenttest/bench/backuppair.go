@@ -31,7 +31,8 @@ type backupPair struct {
 	recipient string
 	identity  string // decrypts for recipient
 	pages     pageSet
-	namespace string // limits skein's backups; may be empty
+	sftp      *sftpServer // serves dir; nil if the programs write to it directly
+	namespace string      // limits skein's backups; may be empty
 }
 
 // backupSamples has one value for each backup, in seconds or MB.
@@ -70,29 +71,60 @@ func (l *lab) newPairFor(volume string, roundTrip time.Duration) (*backupPair, e
 		identity: identity.String(),
 		pages:    pageSet{seed: maphash.MakeSeed(), hashes: map[uint64]struct{}{}},
 	}
+	if roundTrip > 0 {
+		p.sftp, err = startSFTPServer(l.ctx, dir, roundTrip)
+		if err != nil {
+			return nil, err
+		}
+	}
 	if out, err := p.restic("init").CombinedOutput(); err != nil {
 		return nil, fmt.Errorf("restic init: %w: %s", err, out)
 	}
 	return p, os.Mkdir(filepath.Join(p.dir, "skein"), 0o700)
 }
 
-func (p *backupPair) remove() { _ = os.RemoveAll(p.dir) } // temporary
+func (p *backupPair) remove() {
+	if p.sftp != nil {
+		p.sftp.stop()
+	}
+	_ = os.RemoveAll(p.dir) // temporary
+}
+
+// destination returns where a program stores its backups.
+func (p *backupPair) destination(program string) string {
+	dir := filepath.Join(p.dir, program)
+	switch {
+	case p.sftp == nil:
+		return dir
+	case program == "restic": // its URLs are relative to the home directory
+		return p.sftp.url + "/" + dir
+	}
+	return p.sftp.url + dir
+}
+
+// environ adds the ssh for the pair's server to an environment.
+func (p *backupPair) environ(env []string) []string {
+	if p.sftp == nil {
+		return env
+	}
+	return append(slices.Clip(env), "PATH="+p.sftp.bin+":"+os.Getenv("PATH"))
+}
 
 func (p *backupPair) restic(args ...string) *exec.Cmd {
 	cmd := exec.CommandContext(p.lab.ctx, "restic", args...)
-	cmd.Env = append(os.Environ(), "RESTIC_PASSWORD=bench", "RESTIC_REPOSITORY="+filepath.Join(p.dir, "restic"), "RESTIC_CACHE_DIR="+filepath.Join(p.dir, "cache"))
+	cmd.Env = append(p.environ(os.Environ()), "RESTIC_PASSWORD=bench", "RESTIC_REPOSITORY="+p.destination("restic"), "RESTIC_CACHE_DIR="+filepath.Join(p.dir, "cache"))
 	return cmd
 }
 
 func (p *backupPair) skein(args ...string) *exec.Cmd {
 	cmd := exec.CommandContext(p.lab.ctx, filepath.Join(p.lab.b.bin, "skein"), args...)
-	cmd.Env = p.lab.env
+	cmd.Env = p.environ(p.lab.env)
 	return cmd
 }
 
 // createCommand has --incremental, which earlier releases need.
 func (p *backupPair) createCommand() *exec.Cmd {
-	args := []string{"backup", "create", filepath.Join(p.dir, "skein"), "--incremental", "--recipient", p.recipient}
+	args := []string{"backup", "create", p.destination("skein"), "--incremental", "--recipient", p.recipient}
 	if p.namespace != "" {
 		args = append(args, "-n", p.namespace)
 	}

@@ -20,7 +20,10 @@ services:
   files: {image: "skein/demo:v1", command: [sleep], volumes: ["./data:/data"]}
 %s`
 
-const hostBackupRuns = 3
+const (
+	hostBackupRuns = 3
+	sftpRoundTrip  = 20 * time.Millisecond
+)
 
 // A hostBackup is one measurement of a set of files.
 type hostBackup struct {
@@ -40,6 +43,14 @@ func backupHostLarge(ctx context.Context, b *bench) error {
 
 func backupHostMany(ctx context.Context, b *bench) error {
 	return hostBackup{set: b.smallFiles()}.run(ctx, b)
+}
+
+func backupHostLargeOverSFTP(ctx context.Context, b *bench) error {
+	return hostBackup{set: b.largeFiles(), roundTrip: sftpRoundTrip}.run(ctx, b)
+}
+
+func backupHostManyOverSFTP(ctx context.Context, b *bench) error {
+	return hostBackup{set: b.smallFiles(), roundTrip: sftpRoundTrip}.run(ctx, b)
 }
 
 // backupHostMillion has five times the files of backupHostMany.

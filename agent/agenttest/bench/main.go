@@ -159,6 +159,8 @@ var chapters = []chapter{
 	{"backup-pgbench", backupUnderLoad},
 	{"backup-host-large", backupHostLarge},
 	{"backup-host-many", backupHostMany},
+	{"backup-host-sftp-large", backupHostLargeOverSFTP},
+	{"backup-host-sftp-many", backupHostManyOverSFTP},
 	{"backup-host-million", backupHostMillion},
 	{"backup-host-pause", backupHostPause},
 	{"mirror-failover", mirrorFailover},

@@ -140,7 +140,7 @@ func (p *backupPair) restoreCommand(flags ...string) (*exec.Cmd, error) {
 		return nil, err
 	}
 
-	args := []string{"backup", "restore", filepath.Join(p.dir, "skein"), "--identity-file", key}
+	args := []string{"backup", "restore", p.destination("skein"), "--identity-file", key}
 	return p.skein(append(args, flags...)...), p.settle("skein")
 }
 

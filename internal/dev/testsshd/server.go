@@ -13,7 +13,6 @@ import (
 	"strings"
 	"sync"
 	"sync/atomic"
-	"testing"
 	"time"
 )
 
@@ -24,7 +23,7 @@ type Server struct {
 	// Connections counts the connections so far.
 	Connections atomic.Int64
 
-	t       testing.TB
+	t       T
 	dir     string
 	program string
 	delay   time.Duration
@@ -32,7 +31,7 @@ type Server struct {
 }
 
 // Start starts a server that allows no key. Its network has the given round-trip time.
-func Start(t testing.TB, roundTrip time.Duration) *Server {
+func Start(t T, roundTrip time.Duration) *Server {
 	t.Helper()
 	s := &Server{t: t, dir: t.TempDir(), program: Program(t), delay: roundTrip / 2}
 	s.write("config", fmt.Sprintf("HostKey %[1]s/host\nAuthorizedKeysFile %[1]s/authorized\nStrictModes no\nUsePAM no\nPermitUserRC no\n"+

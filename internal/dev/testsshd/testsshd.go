@@ -1,15 +1,26 @@
 // Package testsshd lets tests run an OpenSSH server that was unpacked instead of installed. Only
-// tests import this package.
+// tests and benchmarks import this package.
 package testsshd
 
 import (
+	"context"
 	"fmt"
 	"os"
 	"os/exec"
 	"path/filepath"
 	"strings"
-	"testing"
 )
+
+// T is the part of testing.TB that this package uses.
+type T interface {
+	Context() context.Context
+	Cleanup(func())
+	TempDir() string
+	Helper()
+	Error(args ...any)
+	Fatal(args ...any)
+	Fatalf(format string, args ...any)
+}
 
 // script runs sshd in a mount namespace with another /etc/passwd. It is a format for that file and
 // the command.
@@ -22,7 +33,7 @@ const privilegeSeparationUser = "sshd:x:65534:65534::/run/sshd:/usr/sbin/nologin
 
 // Program returns the path of a program that takes the arguments of sshd, and replaces itself with
 // the sshd in PATH. The caller must be root, and must provide the directory /run/sshd.
-func Program(t testing.TB) string {
+func Program(t T) string {
 	t.Helper()
 	sshd, err := exec.LookPath("sshd")
 	if err != nil {
