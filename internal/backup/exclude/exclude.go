@@ -110,13 +110,15 @@ func (p pattern) matchesPrefix(name []string) bool {
 		switch {
 		case p.components[next] == anyDepth:
 			next++
-			retryNext, retryAt = next, at
+			retryNext = next
+			retryAt = at
 		case at < len(name) && matchComponent(p.components[next], name[at]):
 			next++
 			at++
 		case retryNext >= 0 && retryAt < len(name):
 			retryAt++
-			next, at = retryNext, retryAt
+			next = retryNext
+			at = retryAt
 		default:
 			return false
 		}

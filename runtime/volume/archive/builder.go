@@ -2,7 +2,9 @@ package archive
 
 import (
 	"context"
+	"crypto/sha256"
 	"slices"
+	"strconv"
 
 	"github.com/skein-dev/skein/internal/backup/backupsource"
 	"github.com/skein-dev/skein/internal/backup/blocks"
@@ -35,6 +37,8 @@ type storedFile struct {
 	sum    sum
 	plain  bool       // sum is the file's SHA-256, and not a blockDigest
 	header blocks.Ref // the stored header; zero if it remains to be stored
+	// described is the headerKey of the version that header describes. Only a Builder sets it.
+	described [16]byte
 }
 
 func (s *storedFile) hasData(block int) bool { return s.ids[block] != blocks.ID{} }
@@ -49,8 +53,8 @@ func (b *Builder) Begin(f replication.File, fresh bool) error {
 	if err := b.endFile(); err != nil {
 		return err
 	}
-	stored, seen := b.files[f.Path]
-	if !seen {
+	stored := b.files[f.Path]
+	if stored == nil {
 		stored = &storedFile{}
 		b.files[f.Path] = stored
 	}
@@ -65,16 +69,29 @@ func (b *Builder) Begin(f replication.File, fresh bool) error {
 	if f.Size <= maxPlainSize {
 		b.check = newPlainChecksum(b.ctx)
 	}
-	if seen {
-		return nil
+	return b.storeHeader(&f, stored)
+}
+
+// storeHeader stores the header that most files end up with. Next to their data, it keeps the archive
+// contiguous in the store, and later backups need not encode it again.
+func (b *Builder) storeHeader(f *replication.File, stored *storedFile) error {
+	expected := &storedFile{plain: f.Size <= maxPlainSize}
+	header, err := b.headers.encode(regularHeader(f, expected))
+	if err != nil || len(header) > int(b.blockSize) {
+		return err
 	}
-	// Most files keep this header. Storing it next to their data keeps the archive contiguous in
-	// the store.
-	header, err := b.headers.encode(fileHeader(&f))
-	if err == nil && len(header) <= int(b.blockSize) {
-		_, err = b.store.Put(header)
-	}
+
+	stored.described = b.headerKey(f, expected)
+	stored.header.Size = len(header)
+	stored.header.ID, err = b.store.Put(header)
 	return err
+}
+
+// headerKey returns a hash of everything that determines the regularHeader of a file.
+func (b *Builder) headerKey(f *replication.File, stored *storedFile) [16]byte {
+	b.buf = strconv.AppendBool(appendMetadata(b.buf[:0], f), stored.plain)
+	hash := sha256.Sum256(b.buf)
+	return [16]byte(hash[:])
 }
 
 // Block implements replication.Destination.

@@ -44,6 +44,9 @@ func (b *Builder) Write(w blocks.Writer, about About, files iter.Seq[replication
 		if !stored.plain {
 			stored.sum = digestOf(&f)
 		}
+		if stored.described != b.headerKey(&f, stored) {
+			stored.header = blocks.Ref{}
+		}
 	}
 
 	return writeBlocks(b.ctx, w, about, func(yield func(*replication.File, *storedFile) bool) {

@@ -118,16 +118,20 @@ func (c *Cache) findExtents(inode uint64, size int64, modified time.Time, extent
 
 // headerKey returns a hash of everything that determines the regularHeader of a file.
 func (c *Cache) headerKey(f *replication.File) [16]byte {
-	c.text = appendNumbers(c.text[:0], uint64(f.Size), uint64(f.Mode), uint64(f.UID), uint64(f.GID))
-	c.text = appendNumbers(c.text, uint64(f.ModTime.Unix()), uint64(f.ModTime.Nanosecond()))
-	c.text = appendText(c.text, f.Path)
-	for _, a := range f.Attrs {
-		c.text = appendText(c.text, a.Name)
-		c.text = appendText(c.text, a.Value)
-	}
-
+	c.text = appendMetadata(c.text[:0], f)
 	hash := sha256.Sum256(c.text)
 	return [16]byte(hash[:])
+}
+
+func appendMetadata(b []byte, f *replication.File) []byte {
+	b = appendNumbers(b, uint64(f.Size), uint64(f.Mode), uint64(f.UID), uint64(f.GID))
+	b = appendNumbers(b, uint64(f.ModTime.Unix()), uint64(f.ModTime.Nanosecond()))
+	b = appendText(b, f.Path)
+	for _, a := range f.Attrs {
+		b = appendText(b, a.Name)
+		b = appendText(b, a.Value)
+	}
+	return b
 }
 
 func appendNumbers(b []byte, numbers ...uint64) []byte {

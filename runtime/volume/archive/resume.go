@@ -11,8 +11,10 @@ import (
 
 // The state of a Builder has stateMagic, the length of an encoded Baseline, that Baseline, an entry for each
 // of its contents, and the XXH3-128 of all that. An entry has 1 if its checksum is plain and otherwise 0,
-// the checksum, and the IDs of the blocks that are not zeros.
-const stateMagic = "skein builder state 1\n"
+// the checksum, the size of its header, the header's key and ID, and the IDs of the blocks that are not zeros.
+//
+// A change to regularHeader needs a new stateMagic, or unchanged files keep their old headers.
+const stateMagic = "skein builder state 2\n"
 
 // State returns what Resume needs. base must describe what the Builder has received.
 func (b *Builder) State(base *replication.Baseline) ([]byte, error) {
@@ -32,6 +34,9 @@ func (b *Builder) State(base *replication.Baseline) ([]byte, error) {
 
 		state = append(state, plain)
 		state = append(state, stored.sum[:]...)
+		state = binary.AppendUvarint(state, uint64(stored.header.Size))
+		state = append(state, stored.described[:]...)
+		state = append(state, stored.header.ID[:]...)
 		for i := range f.Blocks() {
 			if _, hasData := f.BlockSum(i); hasData {
 				state = append(state, stored.ids[i][:]...)
@@ -86,6 +91,9 @@ func parseState(state []byte) (*replication.Baseline, map[string]*storedFile) {
 		stored := &storedFile{ids: make([]blocks.ID, f.Blocks())}
 		stored.plain = p.number() == 1
 		copy(stored.sum[:], p.take(uint64(len(stored.sum))))
+		stored.header.Size = int(min(p.number(), blocks.MaxSize))
+		copy(stored.described[:], p.take(uint64(len(stored.described))))
+		copy(stored.header.ID[:], p.take(uint64(len(blocks.ID{}))))
 		for i := range stored.ids {
 			if _, hasData := f.BlockSum(i); hasData {
 				copy(stored.ids[i][:], p.take(uint64(len(blocks.ID{}))))
@@ -99,7 +107,8 @@ func parseState(state []byte) (*replication.Baseline, map[string]*storedFile) {
 	return base, files
 }
 
-// findLost returns the paths of the files with a block that store lacks.
+// findLost returns the paths of the files with a block that store lacks. It forgets the headers that store
+// lacks.
 func findLost(store blocks.Writer, files map[string]*storedFile) (map[string]bool, error) {
 	lost := map[string]bool{}
 	var ids []blocks.ID
@@ -107,7 +116,11 @@ func findLost(store blocks.Writer, files map[string]*storedFile) (map[string]boo
 	ask := func() error {
 		stored, err := store.Has(ids)
 		for i, has := range stored {
-			if !has {
+			switch {
+			case has:
+			case files[paths[i]].header.ID == ids[i]:
+				files[paths[i]].header = blocks.Ref{}
+			default:
 				lost[paths[i]] = true
 			}
 		}
@@ -116,17 +129,24 @@ func findLost(store blocks.Writer, files map[string]*storedFile) (map[string]boo
 		paths = paths[:0]
 		return err
 	}
+	add := func(path string, id blocks.ID) error {
+		if id == (blocks.ID{}) {
+			return nil
+		}
+		ids = append(ids, id)
+		paths = append(paths, path)
+		if len(ids) < askSize {
+			return nil
+		}
+		return ask()
+	}
 
 	for path, stored := range files {
-		for i, id := range stored.ids {
-			if stored.hasData(i) {
-				ids = append(ids, id)
-				paths = append(paths, path)
-			}
-			if len(ids) < askSize {
-				continue
-			}
-			if err := ask(); err != nil {
+		if err := add(path, stored.header.ID); err != nil {
+			return nil, err
+		}
+		for _, id := range stored.ids {
+			if err := add(path, id); err != nil {
 				return nil, err
 			}
 		}

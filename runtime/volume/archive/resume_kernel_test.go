@@ -75,6 +75,9 @@ func TestBuilderResumes(t *testing.T) {
 	all := r.backUp()
 	expect("without a change", 0)
 
+	noError(t, os.Chmod(filepath.Join(r.dir, "table"), 0o640))
+	expect("after a change of the mode", 0)
+
 	table[3*blockSize]++
 	clear(table[:blockSize])
 	write()
