@@ -144,7 +144,6 @@ func (a *Agent) assemble(ctx context.Context) (err error) {
 
 	a.leader = newLeader(a.cfg, a.auth, a.cluster, a.runtime, a.network, a.node.Node, laterAPI)
 	a.api = newAPI(a.cfg, a.auth, a.cluster, a.runtime, a.network, a.volume, a.observe, a.node, a.leader)
-	a.api.connectProjectBackups()
 	return nil
 }
 

@@ -68,6 +68,7 @@ func newAPI(cfg *Config, auth *authGroup, cluster *clusterGroup, runtime *runtim
 	g := &apiGroup{cfg: cfg, auth: auth, cluster: cluster, runtime: runtime, network: network, volume: volume, observe: observe, node: node, leader: leader}
 	g.Server = api.New(g.backendConfig(), g.pages()...)
 	g.connectServices()
+	g.connectProjectBackups()
 	g.openInspection()
 	cluster.SetDuties(leaderDuties{g.Server, leader})
 	return g

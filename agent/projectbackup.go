@@ -24,7 +24,7 @@ func (g *apiGroup) connectProjectBackups() {
 		Untrusted: g.untrustedPaths, Vanished: g.node.VanishedHostPath,
 	})
 	g.ClusterBackups.Projects.Local = backup.NewProjects(backup.ProjectConfig{
-		Backups: g.volume.backups.(*backup.Backups), Store: store.ReplicaStore, Pods: g.node.Node, Mirrors: g.volume.mirrors,
+		Backups: g.volume.backups, Store: store.ReplicaStore, Pods: g.node.Node, Mirrors: g.volume.mirrors,
 		Paths: paths, StateDir: filepath.Join(dir, "cache"),
 	})
 }

@@ -49,7 +49,7 @@ type volumeGroup struct {
 	leader  later[leader.Leader]
 	api     later[api.Server]
 
-	backups     backend.Backups
+	backups     *backup.Backups
 	names       *names.Keeper
 	mirrors     *mirror.Supervisor // nil on a simulated host
 	mirrorModel MirrorModel        // nil on a real host
@@ -197,7 +197,7 @@ func (v volumeReplicas) ReportMirrors(ctx context.Context, node string, req *ske
 }
 
 // newBackups returns the component that backs up and restores this node's volumes.
-func (g *volumeGroup) newBackups() backend.Backups {
+func (g *volumeGroup) newBackups() *backup.Backups {
 	cfg := backup.Config{
 		Dir: filepath.Join(g.cfg.DataDir, "backups"), Transport: g.cfg.Host.Buckets, Now: g.cfg.Host.Now, Logger: g.cfg.Logger,
 		Format: g.cluster.format.Replicated,

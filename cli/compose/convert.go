@@ -125,6 +125,8 @@ func (c *converter) convert() {
 	c.planClaims()
 	c.recordDirectories(annotations)
 	c.recordRequiredPaths(annotations)
+	c.recordBackupChoices(annotations)
+	c.recordSources(annotations)
 	c.out.remoteClaims = c.claims.remote
 	for _, group := range c.groups() {
 		c.workload(group)

@@ -29,6 +29,4 @@ func (c *converter) recordRequiredPaths(annotations map[string]string) {
 		}
 	}
 	put(annotations, hostpaths.AnnotationRequired, hostpaths.FormatList(paths))
-	c.recordBackupChoices(annotations)
-	c.recordSources(annotations)
 }

@@ -97,7 +97,9 @@ func (h hostBackup) measure(l *lab, data string) error {
 	restore := figure{unit: "times", goal: "0.8"}
 	if h.roundTrip > 0 {
 		name += "SFTP, "
-		first.goal, next.goal, restore.goal = "1", "1", "1"
+		first.goal = "1"
+		next.goal = "1"
+		restore.goal = "1"
 	}
 
 	var skein, restic []float64

@@ -90,19 +90,18 @@ func (s *Server) requestPaths(requests pathRequests, p *project) (unplaced []str
 	}
 
 	node := p.placement.Spec.Node
-	if len(p.templates) == 0 { // the project is down, but its data remains
-		for _, granted := range p.placement.Spec.Paths {
-			if _, converted := p.placement.Status.VolumeOf(granted.Path); !converted {
-				r := p.request(granted.Path, granted.ReadOnly)
-				r.Optional = true
-				requests.add(node, r)
-			}
+	for _, granted := range p.placement.Spec.Paths { // the data of a service outlasts "down"
+		_, converted := p.placement.Status.VolumeOf(granted.Path)
+		if !converted && requests.find(node, p.namespace.Name, granted.Path) == nil {
+			r := p.request(granted.Path, granted.ReadOnly)
+			r.Optional = true
+			requests.add(node, r)
 		}
 	}
 	for _, name := range p.sources() {
-		r := p.request(name, true)
+		r := p.request(p.placement.Spec.Resolve(name), true)
 		r.Use.Source = true
-		r.Optional = true
+		r.Optional = !p.needsSource(name)
 		requests.add(node, r)
 	}
 	return unplaced
@@ -111,16 +110,25 @@ func (s *Server) requestPaths(requests pathRequests, p *project) (unplaced []str
 // add merges the requests of one project for a path.
 func (r pathRequests) add(node string, next *skeinv1.RequestedPath) {
 	use := next.GetUse()
+	old := r.find(node, use.GetNamespace(), use.GetPath())
+	if old == nil {
+		r[node] = append(r[node], next)
+		return
+	}
+	old.Use.ReadOnly = old.GetUse().GetReadOnly() && use.GetReadOnly()
+}
+
+// find returns a request of the project that was added last, or nil.
+func (r pathRequests) find(node, namespace, name string) *skeinv1.RequestedPath {
 	for _, old := range slices.Backward(r[node]) {
-		if old.GetUse().GetNamespace() != use.GetNamespace() {
+		if old.GetUse().GetNamespace() != namespace {
 			break
 		}
-		if old.GetUse().GetPath() == use.GetPath() {
-			old.Use.ReadOnly = old.GetUse().GetReadOnly() && use.GetReadOnly()
-			return
+		if old.GetUse().GetPath() == name {
+			return old
 		}
 	}
-	r[node] = append(r[node], next)
+	return nil
 }
 
 // nodesOf returns the nodes that have a host path of a Pod template.
@@ -146,12 +154,19 @@ func (s *Server) nodesOf(p *project, spec *corev1.PodSpec, hostPath string) (nod
 }
 
 // sources returns the files from which a project in place may have been read.
-func (p *project) sources() (paths []string) {
+func (p *project) sources() []string {
 	names := slices.Concat(hostpaths.UsualSources(), hostpaths.Sources(p.namespace.Annotations))
-	for _, name := range names[:min(len(names), maxSources)] {
-		paths = append(paths, p.placement.Spec.Resolve(name))
+	return names[:min(len(names), maxSources)]
+}
+
+// needsSource reports whether a backup is incomplete without a source file that an earlier one had. A
+// Compose file that the last apply did not use may have been renamed.
+func (p *project) needsSource(name string) bool {
+	if name == ".env" || !slices.Contains(hostpaths.UsualSources(), name) {
+		return true
 	}
-	return paths
+	applied := strings.Split(p.namespace.Annotations[object.AnnotationProject], ",")
+	return slices.ContainsFunc(applied, func(file string) bool { return path.Base(strings.TrimSpace(file)) == name })
 }
 
 func (p *project) request(name string, readOnly bool) *skeinv1.RequestedPath {

@@ -37,7 +37,7 @@ func (n *fakeNode) Plan(_ context.Context, req *skeinv1.PlanPathsRequest) (*skei
 		}
 		if byPath[use.GetPath()] == nil {
 			byPath[use.GetPath()] = &skeinv1.SavedHostPath{Node: "n1", Path: use.GetPath()}
-			out.Paths = append(out.Paths, &skeinv1.PlannedHostPath{Path: byPath[use.GetPath()]})
+			out.Paths = append(out.Paths, &skeinv1.PlannedHostPath{Path: byPath[use.GetPath()], RealPath: use.GetPath()})
 		}
 		byPath[use.GetPath()].Uses = append(byPath[use.GetPath()].Uses, use)
 	}

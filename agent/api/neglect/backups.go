@@ -50,7 +50,7 @@ func (f *Finder) missingBackups(ctx context.Context) (notes []Note, _ error) {
 		}
 	}
 
-	unsaved := &kind{"have data without a recent backup", `run "skein backup create /mnt/DISK/skein --passphrase-file FILE --schedule @daily"`}
+	unsaved := &kind{"have data without a recent backup", scheduleBackups}
 	for _, namespace := range slices.Sorted(maps.Keys(missing)) {
 		text := fmt.Sprintf("%s has data without a recent backup (%s)", namespace, abbreviate(missing[namespace]))
 		notes = append(notes, Note{Topic: Backup, Namespace: namespace, Text: text, Remedy: unsaved.remedy, kind: unsaved})

@@ -54,9 +54,31 @@ services:
 	c.sh("touch -r data/orders ../time; echo later >data/orders; touch -r ../time data/orders; " + createHostBackup)
 	c.sh(extractFromHost+" --path ./data/orders --to ../file; cat ../file", "later")
 
+	c.sh("mv compose.yaml .env ..")
+	c.exits(1, createHostBackup, "/.env on n1: the project was read from it", "/compose.yaml on n1: the project was read from it")
+	c.sh("mv ../compose.yaml ../.env .")
+
 	c.sh("skein scale app=0; mv data ../unplugged; mkdir data")
 	c.exits(1, createHostBackup, "/data on n1: it had files, and has vanished", "the last good copy of", "lacks 1 host path")
 	c.sh("rmdir data; mv ../unplugged data; skein down; "+createHostBackup, "/data on n1")
+}
+
+func TestRestoreOfAProjectLeavesItsNeighbors(t *testing.T) {
+	c := startCheckoutLab(t, 1).newBackedUpCheckout(`
+name: shop
+services:
+  app: {image: "shell:1", stop_grace_period: 1s, volumes: ["./data:/data"]}
+  tool: {image: "shell:1", stop_grace_period: 1s, volumes: ["./reports:/reports"], profiles: [tools]}
+`)
+	c.sh(`mkdir data reports ../wiki ../wiki/data ../browser; echo old | tee data/f reports/f ../wiki/data/f
+		echo '{services: {app: {image: "shell:1", stop_grace_period: 1s, volumes: ["./data:/data"]}}}' >../wiki/compose.yaml
+		echo '{services: {app: {image: "shell:1", stop_grace_period: 1s, volumes: ["..:/stacks:ro"]}}}' >../browser/compose.yaml`)
+	c.sh(applyInPlace + " --profile tools; skein down --profile tools; skein apply -f .")
+	c.sh("cd ../wiki; " + applyInPlace + "; cd ../browser; " + applyInPlace)
+	c.sh(createHostBackup)
+
+	c.sh("echo new | tee data/f reports/f ../wiki/data/f; " + extractFromHost)
+	c.sh("grep old data/f; grep old reports/f; grep new ../wiki/data/f")
 }
 
 // In countingShop, the service "first" stores a number, and "second" then records it, as an application and

@@ -46,7 +46,8 @@ func TestLongPauseIsRememberedUntilTheNext(t *testing.T) {
 		t.Errorf("the next long pause is at %v, want %v; notes: %q", got, next, gaps.Notes())
 	}
 
-	if gaps = gapsOf(idle, gaps.Busy, next); len(gaps.Busy) > 0 {
+	gaps = gapsOf(idle, gaps.Busy, next)
+	if len(gaps.Busy) > 0 {
 		t.Errorf("a day later, the idle project is still busy: %+v", gaps.Busy)
 	}
 }

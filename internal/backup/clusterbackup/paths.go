@@ -2,6 +2,7 @@ package clusterbackup
 
 import (
 	"slices"
+	"strings"
 	"time"
 
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
@@ -49,7 +50,7 @@ type Directory struct {
 // A PathUse is a reason to save a path: a project mounts it, or was read from it.
 type PathUse struct {
 	Namespace string `json:"namespace"`
-	// Path is absolute. It is the saved path, or is below it, or above it on another file system.
+	// Path is absolute. It is the saved path, or is below or above it.
 	Path     string `json:"path"`
 	Name     string `json:"name"` // as the user would write Path in the Compose file, such as ./data
 	ReadOnly bool   `json:"readOnly,omitempty"`
@@ -115,6 +116,11 @@ func (r *Record) HashPath(node, path string) string {
 func (r *Record) hashPaths(c *Contents) (saved, missing []string) {
 	for _, p := range c.Paths() {
 		saved = append(saved, r.HashPath(p.Node, p.Path))
+		for _, use := range p.Uses {
+			if strings.HasPrefix(use.Path, p.Path+"/") { // a later backup may lack only this one
+				saved = append(saved, r.HashPath(p.Node, use.Path))
+			}
+		}
 	}
 	for _, p := range c.MissingPaths {
 		missing = append(missing, r.HashPath(p.Node, p.Path))

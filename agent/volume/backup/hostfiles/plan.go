@@ -27,6 +27,7 @@ const DefaultMaxUndecided = 100e9
 
 const (
 	decideHint   = `add "x-skein: {backup: true}" or "x-skein: {backup: false}" to its mount in the Compose file, and apply the file`
+	sourceHint   = `put the file back; if it is no longer needed, leave it out with --exclude`
 	vanishedHint = `mount its disk; if the files are no longer needed, remove the mount from the Compose file, or leave the path out with --exclude`
 )
 
@@ -66,7 +67,7 @@ type candidate struct {
 	uses       []*skeinv1.HostPathUse
 	directory  string // as in RequestedPath
 
-	required bool // a service mounts it
+	required bool // a service mounts it, or a project needs it
 	included bool // a project includes it
 	excluded bool // a project excludes it
 	wanted   bool // a project does not exclude it
@@ -179,7 +180,7 @@ func (s *plan) decide(ctx context.Context, c *candidate) (err error) {
 		return err
 	}
 	if s.hasVanished(c, info) {
-		s.miss(c, "it had files, and has vanished", vanishedHint)
+		s.missVanished(c)
 		return nil
 	}
 	hasFiles := info != nil && (info.IsDir() || info.Mode().IsRegular())
@@ -233,8 +234,23 @@ func (s *plan) hasVanished(c *candidate, info fs.FileInfo) bool {
 	return lostDisk && info.IsDir() && isEmpty(c.real)
 }
 
-// covering returns the planned path that has the files of a candidate, or nil.
+// covering returns the planned path that has the files of a candidate, or nil. A restore of a project
+// replaces whole paths, so a path covers only the candidates of the projects that mount it.
 func (s *plan) covering(c *candidate) *skeinv1.SavedHostPath {
+	outer := s.containing(c)
+	isForeign := func(use *skeinv1.HostPathUse) bool {
+		return !slices.ContainsFunc(outer.GetUses(), func(other *skeinv1.HostPathUse) bool {
+			return other.GetNamespace() == use.GetNamespace() && other.GetPath() == outer.GetPath()
+		})
+	}
+	if slices.ContainsFunc(c.uses, isForeign) {
+		return nil
+	}
+	return outer
+}
+
+// containing returns the planned path that would save the files of a candidate, or nil.
+func (s *plan) containing(c *candidate) *skeinv1.SavedHostPath {
 	outer := s.outer(c.path)
 	if outer == nil {
 		return nil
@@ -273,7 +289,8 @@ func (s *plan) add(ctx context.Context, c *candidate, info fs.FileInfo) error {
 	disks := s.skipBelow(planned)
 
 	_, wasIncluded := s.record[c.path]
-	isDecided := c.included || wasIncluded
+	outer := s.containing(c)
+	isDecided := c.included || wasIncluded || outer != nil
 	if !isDecided || s.req.GetMeasure() {
 		limit := s.cfg.MaxUndecided
 		if isDecided {
@@ -289,6 +306,11 @@ func (s *plan) add(ctx context.Context, c *candidate, info fs.FileInfo) error {
 	}
 
 	s.skipInOuter(c)
+	for _, use := range outer.GetUses() {
+		if !use.GetReadOnly() && inplace.Within(c.path, use.GetPath()) { // it writes to the candidate too
+			saved.Uses = append(saved.Uses, use)
+		}
+	}
 	s.out.Paths = append(s.out.Paths, planned)
 	for _, disk := range disks {
 		s.enqueue(&candidate{path: disk, uses: slices.Clone(c.uses), directory: c.directory, included: c.included, excluded: c.excluded, wanted: true})
@@ -329,7 +351,7 @@ func (s *plan) skipBelow(p *skeinv1.PlannedHostPath) (disks []string) {
 	return disks
 }
 
-// skipInOuter keeps the planned path above a candidate from saving the link that leads to its files.
+// skipInOuter keeps the planned path above a candidate from saving its files, or the link to them.
 func (s *plan) skipInOuter(c *candidate) {
 	outer := s.outer(c.path)
 	if outer == nil {
@@ -362,6 +384,14 @@ func (s *plan) unsaved(c *candidate, reason, hint string) *skeinv1.UnsavedHostPa
 
 func (s *plan) miss(c *candidate, reason, hint string) {
 	s.out.Missing = append(s.out.Missing, s.unsaved(c, reason, hint))
+}
+
+func (s *plan) missVanished(c *candidate) {
+	if c.isOnlySource() {
+		s.miss(c, "the project was read from it, and it has vanished", sourceHint)
+		return
+	}
+	s.miss(c, "it had files, and has vanished", vanishedHint)
 }
 
 // omit does not list the files from which a project may have been read, because they may not exist.

@@ -63,16 +63,17 @@ func (h *host) mountTable() ([]*mountinfo.Info, error) {
 }
 
 // expect plans the given mounts. A prefix of + or - includes or excludes one, and ? marks a source file.
+// A suffix of @PROJECT names a project that reads the path.
 func (h *host) expect(mounts string, want ...string) {
 	h.Helper()
 	req := &skeinv1.PlanPathsRequest{Exclude: h.exclude}
 	for mount := range strings.FieldsSeq(mounts) {
-		name := strings.TrimLeft(mount, "+-?")
+		name, project, readOnly := strings.Cut(strings.TrimLeft(mount, "+-?"), "@")
 		if !filepath.IsAbs(name) {
 			name = h.path(name)
 		}
 		isSource := mount[0] == '?'
-		r := &skeinv1.RequestedPath{Use: &skeinv1.HostPathUse{Path: name, Source: isSource}, Directory: "/", Optional: isSource}
+		r := &skeinv1.RequestedPath{Use: &skeinv1.HostPathUse{Namespace: project, Path: name, ReadOnly: readOnly, Source: isSource}, Directory: "/", Optional: isSource}
 		if mount[0] == '+' || mount[0] == '-' {
 			r.Chosen = new(mount[0] == '+')
 		}
@@ -107,6 +108,16 @@ func TestSharedAndNestedPathsAreSavedOnce(t *testing.T) {
 	h := newHost(t, "shop/data/a", "shop/compose.yaml", "shop-old/a", "wiki/compose.yaml")
 	h.expect("shop/data shop shop-old shop/data ?shop/compose.yaml ?wiki/compose.yaml ?wiki/.env",
 		"save shop for 4, without []", "save shop-old for 1, without []", "save wiki/compose.yaml for 1, without []")
+}
+
+func TestPathOfAnotherProjectIsSavedSeparately(t *testing.T) {
+	h := newHost(t, "stacks/shop/data/a", "stacks/shop/compose.yaml")
+	h.expect("stacks@browser stacks/shop/data ?stacks/shop/compose.yaml",
+		"save stacks for 1, without [stacks/shop/compose.yaml stacks/shop/data]",
+		"save stacks/shop/compose.yaml for 1, without []", "save stacks/shop/data for 1, without []")
+
+	// A project that can write to the outer path shares the inner one.
+	h.expect("stacks stacks/shop/data@shop", "save stacks for 1, without [stacks/shop/data]", "save stacks/shop/data for 2, without []")
 }
 
 func TestPathsThatAreLeftOut(t *testing.T) {
