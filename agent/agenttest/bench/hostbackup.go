@@ -195,7 +195,7 @@ func backupHostPause(ctx context.Context, b *bench) error {
 			return err
 		}
 		db := filepath.Join(b.dir, "project", "db")
-		if err := errors.Join(os.MkdirAll(db, 0o755), os.Chmod(db, 0o777)); err != nil { //nolint:gosec // G302: for the image's user
+		if err := errors.Join(os.MkdirAll(db, 0o755), os.Chmod(db, 0o777)); err != nil { // for the image's user
 			return err
 		}
 

@@ -45,7 +45,7 @@ func startSFTPServer(ctx context.Context, dir string, roundTrip time.Duration) (
 	s.url = "sftp://root@" + server.Address
 
 	const wrapper = "#!/bin/sh\nexec %s -F none -i %s -o UserKnownHostsFile=%s/known_hosts -o StrictHostKeyChecking=accept-new -o LogLevel=ERROR \"$@\"\n"
-	return s, os.WriteFile(filepath.Join(dir, "ssh"), fmt.Appendf(nil, wrapper, ssh, key, dir), 0o700) //nolint:gosec // G306: it is a program
+	return s, os.WriteFile(filepath.Join(dir, "ssh"), fmt.Appendf(nil, wrapper, ssh, key, dir), 0o700)
 }
 
 func (s *sftpServer) stop() {

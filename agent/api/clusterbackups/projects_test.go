@@ -159,16 +159,17 @@ func TestBusyProjectIsPausedOnceADayInItsWindow(t *testing.T) {
 	b := w.schedule(out.GetSchedule().GetName())
 
 	midnight := time.Now().UTC().Truncate(24 * time.Hour)
-	backUpAt := func(hour, wantNext time.Duration, wantSplit bool) {
+	at := func(hour int) time.Time { return midnight.Add(time.Duration(hour) * time.Hour) }
+	backUpAt := func(hour, wantNext int, wantSplit bool) {
 		t.Helper()
-		w.Backend.Cfg.Now = func() time.Time { return midnight.Add(hour * time.Hour) }
+		w.Backend.Cfg.Now = func() time.Time { return at(hour) }
 		record, contents, err := w.Server.ClusterBackups.CreateBackup(t.Context(), b)
 		if err != nil {
 			t.Fatal(err)
 		}
 
 		next := contents.Instants[0].NextLongPause
-		if record.Incomplete() || record.IsSplit("shop") != wantSplit || !next.Equal(midnight.Add(wantNext*time.Hour)) {
+		if record.Incomplete() || record.IsSplit("shop") != wantSplit || !next.Equal(at(wantNext)) {
 			t.Errorf("at hour %d: lacks %q, instants %+v, want split = %t and the next long pause at hour %d", hour, missingPaths(contents), contents.Instants, wantSplit, wantNext)
 		}
 		b.Status.Gaps.Busy = []cluster.BusyProject{{Namespace: "shop", Next: metav1.NewTime(next)}}

@@ -322,7 +322,7 @@ func (s *plan) add(ctx context.Context, c *candidate, info fs.FileInfo) error {
 // below it, or that were.
 func (s *plan) skipBelow(p *skeinv1.PlannedHostPath) (disks []string) {
 	saved := p.GetPath()
-	written := func(real string) string { return saved.GetPath() + strings.TrimPrefix(real, p.GetRealPath()) }
+	written := func(path string) string { return saved.GetPath() + strings.TrimPrefix(path, p.GetRealPath()) }
 
 	if isBelow(s.dataDir, p.GetRealPath()) {
 		skip(saved, written(s.dataDir))
