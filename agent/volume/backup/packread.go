@@ -159,11 +159,23 @@ type packedDownload struct {
 	io.ReadCloser
 
 	done, total atomic.Int64
+	started     atomic.Bool // Read has been called
+}
+
+func (p *packedDownload) Read(b []byte) (int, error) {
+	p.started.Store(true)
+	return p.ReadCloser.Read(b)
 }
 
 func (p *packedDownload) readers() []io.Reader { return []io.Reader{p} }
 
-func (p *packedDownload) progress() (done, total int64) { return p.done.Load(), p.total.Load() }
+// progress ignores what was read ahead for a restore that has not started to write.
+func (p *packedDownload) progress() (done, total int64) {
+	if !p.started.Load() {
+		return 0, p.total.Load()
+	}
+	return p.done.Load(), p.total.Load()
+}
 
 func (p *packedDownload) close() { p.Close() }
 
