@@ -135,7 +135,8 @@ func startWithRealVolumes(t *testing.T) string {
 	m := c.add(1, t.TempDir())
 	proc := &process{machine: m, done: make(chan struct{})}
 	host := m.agentHost(proc)
-	host.Network = localNetwork{host.Network}
+	listening := make(chan struct{})
+	host.Network = localNetwork{Network: host.Network, listening: listening}
 	host.Driver = func(agent.Config) (agent.Driver, error) { return plainDriver{m.driver}, nil }
 	var store *volume.Store
 	host.Volumes = func(cfg agent.Config) (_ agent.VolumeStore, err error) {
@@ -179,6 +180,7 @@ func startWithRealVolumes(t *testing.T) string {
 		}
 	})
 	<-c.tokenReady
+	<-listening // the cluster can be created before the socket
 	return cfg.Socket
 }
 
@@ -201,9 +203,13 @@ func (d plainDriver) CopyOut(ctx context.Context, id container.ID, src string, w
 }
 
 // localNetwork is the simulated network with a real Unix socket.
-type localNetwork struct{ agent.Network }
+type localNetwork struct {
+	agent.Network
+	listening chan struct{} // closed when ListenLocal returns
+}
 
-func (localNetwork) ListenLocal(ctx context.Context, path string) (net.Listener, error) {
+func (n localNetwork) ListenLocal(ctx context.Context, path string) (net.Listener, error) {
+	defer close(n.listening)
 	return new(net.ListenConfig).Listen(ctx, "unix", path)
 }
 
