@@ -1,23 +1,23 @@
 package disk
 
 import (
-	"errors"
-
 	"golang.org/x/sys/unix"
+
+	"github.com/skein-dev/skein/internal/storage/beneath"
 )
 
-// maxResolveAttempts limits the attempts of Openat2.
-const maxResolveAttempts = 1000
-
-// Openat2 is like unix.Openat2, but repeats an interrupted call. With RESOLVE_BENEATH or
-// RESOLVE_IN_ROOT, a rename or a mount anywhere on the host interrupts the resolution of "..".
-func Openat2(dir int, path string, how *unix.OpenHow) (fd int, err error) {
-	for range maxResolveAttempts {
-		fd, err = unix.Openat2(dir, path, how) //nolint:forbidigo // this is the wrapper
-		interrupted := errors.Is(err, unix.EAGAIN) || errors.Is(err, unix.EINTR)
-		if !interrupted {
-			break
-		}
-	}
-	return fd, err
+// Openat2 calls [beneath.Openat2].
+func Openat2(dir int, path string, how *unix.OpenHow) (int, error) {
+	return beneath.Openat2(dir, path, how)
 }
+
+// OpenBeneath calls [beneath.Open].
+func OpenBeneath(root int, path string, flags uint64) (int, error) {
+	return beneath.Open(root, path, flags)
+}
+
+// PathAt calls [beneath.PathAt].
+func PathAt(dir int, name string) string { return beneath.PathAt(dir, name) }
+
+// QuotePath calls [beneath.QuotePath].
+func QuotePath(path string) string { return beneath.QuotePath(path) }

@@ -6,7 +6,6 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
-	"unicode/utf8"
 
 	"github.com/google/go-cmp/cmp"
 	"golang.org/x/sys/unix"
@@ -63,17 +62,5 @@ func TestWalkDoesNotFollowASwappedDirectory(t *testing.T) {
 	})
 	if diff := cmp.Diff([]string{".", "a", "c", "c/d"}, got); err != nil || diff != "" {
 		t.Errorf("Walk: %v (-want +got):\n%s", err, diff)
-	}
-}
-
-func TestQuotePath(t *testing.T) {
-	t.Parallel()
-	for path, want := range map[string]string{"a/é b": "a/é b", "caf\xe9": `"caf\xe9"`, "a\nb": `"a\nb"`} {
-		if got := QuotePath(path); got != want {
-			t.Errorf("QuotePath(%q) = %s, want %s", path, got, want)
-		}
-	}
-	if got := QuotePath("x" + strings.Repeat("é", 3000) + "/file"); len(got) > 200 || !utf8.ValidString(got) || !strings.Contains(got, "/file") {
-		t.Errorf("QuotePath of a long path = %s, want at most 200 bytes of valid UTF-8 that include the file name", got)
 	}
 }

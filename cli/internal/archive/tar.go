@@ -13,6 +13,7 @@ import (
 
 	"github.com/skein-dev/skein/cli/internal/clierr"
 	"github.com/skein-dev/skein/internal/backup/tarcopy"
+	"github.com/skein-dev/skein/internal/backup/tartree"
 )
 
 // CheckReadable returns an error if from does not exist or is a symbolic link.
@@ -33,15 +34,14 @@ func CheckReadable(from string) error {
 
 // Packer writes local files to a tar archive.
 type Packer struct {
-	Out      *tar.Writer
 	Warn     func(string)
-	Root     string           // absolute path of the tree being packed
-	Linked   map[Inode]string // first packed name of each hard-linked file
-	Files    int              // number of files and links packed
-	Dangling []string         // symbolic links whose target is not in the archive
-}
+	Files    int      // number of files and links packed
+	Dangling []string // symbolic links whose target is not in the archive
 
-type Inode struct{ dev, number uint64 }
+	out     *tar.Writer
+	root    string // absolute path of the tree being packed
+	entries tartree.Packer
+}
 
 // Pack writes a file or directory under its base name. If from ends in "/.", it writes only the
 // directory's contents. Symbolic links are not followed.
@@ -58,9 +58,9 @@ func (p *Packer) Pack(w io.Writer, from string) error {
 	if contentsOnly {
 		base = "."
 	}
-	p.Out = tar.NewWriter(w)
-	p.Linked = map[Inode]string{}
-	p.Root = root
+	p.out = tar.NewWriter(w)
+	p.entries = tartree.Packer{}
+	p.root = root
 	err = filepath.WalkDir(root, func(file string, e fs.DirEntry, err error) error {
 		if err != nil {
 			return clierr.Unreadable(err)
@@ -72,35 +72,28 @@ func (p *Packer) Pack(w io.Writer, from string) error {
 		if err != nil {
 			return err
 		}
-		return p.Add(file, path.Join(base, filepath.ToSlash(rel)))
+		return p.add(file, path.Join(base, filepath.ToSlash(rel)))
 	})
-	return errors.Join(err, p.Out.Close())
+	return errors.Join(err, p.out.Close())
 }
 
-func (p *Packer) Add(file, name string) error {
+func (p *Packer) add(file, name string) error {
 	info, err := os.Lstat(file)
 	if err != nil {
 		return clierr.Unreadable(err)
 	}
-	link := ""
-	switch mode := info.Mode(); {
-	case mode&fs.ModeSymlink != 0:
-		if link, err = os.Readlink(file); err != nil {
-			return clierr.Unreadable(err)
-		}
-		if !p.containsTarget(file, link) {
-			p.Dangling = append(p.Dangling, name)
-		}
-		link = filepath.ToSlash(link)
-	case !mode.IsRegular() && !mode.IsDir():
+	if mode := info.Mode(); !mode.IsRegular() && !mode.IsDir() && mode&fs.ModeSymlink == 0 {
 		p.Warn(name + " is a device, a pipe or a socket")
 		return nil
 	}
-	h, err := tar.FileInfoHeader(info, link)
+
+	entry, err := p.entries.Open(file, name, info)
 	if err != nil {
-		return err
+		return clierr.Unreadable(err)
 	}
-	h.Name = name
+	defer entry.Close()
+
+	h := entry.Header
 	h.Format = tar.FormatPAX
 	// Local owners are meaningless in the container.
 	h.Uid = 0
@@ -112,34 +105,24 @@ func (p *Packer) Add(file, name string) error {
 	} else {
 		p.Files++
 	}
-	if inode, linked := fileInode(info); linked && info.Mode().IsRegular() {
-		if first, seen := p.Linked[inode]; seen {
-			h.Typeflag = tar.TypeLink
-			h.Linkname = first
-			h.Size = 0
-			return p.Out.WriteHeader(h)
-		}
-		p.Linked[inode] = name
+	if h.Typeflag == tar.TypeSymlink && !p.containsTarget(file, filepath.FromSlash(h.Linkname)) {
+		p.Dangling = append(p.Dangling, name)
 	}
-	if !info.Mode().IsRegular() {
-		return p.Out.WriteHeader(h)
+	if entry.Content == nil {
+		return p.out.WriteHeader(h)
 	}
-	f, err := os.Open(file)
-	if err != nil {
-		return clierr.Unreadable(err)
-	}
-	defer f.Close()
-	text, truncated, err := tarcopy.Content(h, f)
+
+	text, truncated, err := tarcopy.Content(h, entry.Content)
 	if err != nil {
 		return clierr.Unreadable(err)
 	}
 	if truncated {
 		p.Warn("everything after the first MiB of " + name)
 	}
-	if err := p.Out.WriteHeader(h); err != nil {
+	if err := p.out.WriteHeader(h); err != nil {
 		return err
 	}
-	n, err := io.CopyN(p.Out, text, h.Size)
+	n, err := io.CopyN(p.out, text, h.Size)
 	if errors.Is(err, io.EOF) {
 		return clierr.Failed("", "%s was truncated while it was being copied (at byte %d)", file, n)
 	}
@@ -152,7 +135,7 @@ func (p *Packer) containsTarget(file, link string) bool {
 		return false
 	}
 	to := filepath.Join(filepath.Dir(file), link)
-	rel, err := filepath.Rel(p.Root, to)
+	rel, err := filepath.Rel(p.root, to)
 	if err != nil || !filepath.IsLocal(rel) {
 		return false
 	}

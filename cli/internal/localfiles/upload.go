@@ -8,13 +8,13 @@ import (
 	"io"
 	"io/fs"
 	"maps"
-	"os"
 	"slices"
 
 	"github.com/skein-dev/skein/cli/compose"
 	"github.com/skein-dev/skein/cli/internal/archive"
 	"github.com/skein-dev/skein/cli/internal/client"
 	"github.com/skein-dev/skein/cli/internal/clierr"
+	"github.com/skein-dev/skein/internal/backup/tartree"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
@@ -101,22 +101,17 @@ func pack(w io.Writer, dir compose.LocalCopy, index Index) error {
 }
 
 func packFile(out *tar.Writer, localName, name string, info fs.FileInfo) error {
-	file, err := os.Open(localName)
+	packer := tartree.Packer{CopyLinks: true} // each name of the index has its own content
+	entry, err := packer.Open(localName, name, info)
 	if err != nil {
 		return clierr.Unreadable(err)
 	}
-	defer file.Close()
+	defer entry.Close()
 
-	header, err := tar.FileInfoHeader(info, "")
-	if err != nil {
+	if err := out.WriteHeader(entry.Header); err != nil {
 		return err
 	}
-	header.Name = name
-	if err := out.WriteHeader(header); err != nil {
-		return err
-	}
-
-	_, err = io.CopyN(out, file, header.Size)
+	_, err = io.CopyN(out, entry.Content, entry.Size)
 	if errors.Is(err, io.EOF) {
 		return clierr.Failed("try again", "%s changed while it was being uploaded", name)
 	}

@@ -20,6 +20,7 @@ import (
 	"github.com/klauspost/compress/zstd"
 
 	"github.com/skein-dev/skein/internal/backup/sparsetar"
+	"github.com/skein-dev/skein/internal/backup/tartree"
 )
 
 // About is the metadata of an archive.
@@ -30,9 +31,6 @@ type About struct {
 	Size     string          `json:"size"`
 	Manifest json.RawMessage `json:"manifest,omitempty"`
 }
-
-// AttributePrefix starts the PAX records that hold extended attributes.
-const AttributePrefix = "SCHILY.xattr."
 
 const (
 	dataDir   = "data"
@@ -151,7 +149,7 @@ func storedHeader(name string, h *tar.Header) *tar.Header {
 		Name: path.Join(dataDir, name), Typeflag: h.Typeflag, Mode: h.Mode & 0o7777, Uid: h.Uid, Gid: h.Gid, ModTime: h.ModTime,
 		PAXRecords: maps.Clone(h.PAXRecords), Format: tar.FormatPAX,
 	}
-	maps.DeleteFunc(out.PAXRecords, func(key, _ string) bool { return !strings.HasPrefix(key, AttributePrefix) })
+	maps.DeleteFunc(out.PAXRecords, func(key, _ string) bool { return !strings.HasPrefix(key, tartree.AttributePrefix) })
 	return out
 }
 

@@ -7,11 +7,8 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/skein-dev/skein/cli/internal/volumearchive"
+	"github.com/skein-dev/skein/internal/backup/tartree"
 )
-
-// escapeAttribute escapes a name as GNU tar does.
-var escapeAttribute = strings.NewReplacer("%", "%25", "=", "%3D")
 
 // attributes returns the extended attributes of a file as PAX records. They include ACLs and
 // capabilities.
@@ -29,7 +26,7 @@ func attributes(file string) (map[string]string, error) {
 		if err != nil {
 			return nil, &fs.PathError{Op: "read attribute of", Path: file, Err: err}
 		}
-		records[volumearchive.AttributePrefix+escapeAttribute.Replace(name)] = value
+		records[tartree.AttributeKey(name)] = value
 	}
 	return records, nil
 }

@@ -11,13 +11,13 @@ import (
 
 	"github.com/skein-dev/skein/cli/internal/clierr"
 	"github.com/skein-dev/skein/internal/backup/sparsetar"
+	"github.com/skein-dev/skein/internal/backup/tartree"
 )
 
 // A stamp changes whenever a file is written or replaced.
 type stamp struct {
 	inode                   inode // zero if the platform has none
 	size, modified, changed int64
-	linked                  bool // the file has several names
 }
 
 type inode struct{ device, number uint64 }
@@ -26,7 +26,7 @@ type inode struct{ device, number uint64 }
 type localDir struct {
 	root   string
 	before map[string]stamp
-	linked map[inode]string // first name of each file with hard links
+	packer tartree.Packer
 	meter  meter
 }
 
@@ -36,7 +36,7 @@ func readDir(ctx context.Context, root string, opt *Options, add addFunc) error 
 	if err != nil {
 		return clierr.Unreadable(err)
 	}
-	d := &localDir{root: root, before: map[string]stamp{}, linked: map[inode]string{}, meter: meter{report: opt.Progress}}
+	d := &localDir{root: root, before: map[string]stamp{}, meter: meter{report: opt.Progress}}
 	err = d.walk(ctx, func(_, name string, info fs.FileInfo, now stamp) error {
 		d.before[name] = now
 		if !info.Mode().IsRegular() {
@@ -111,42 +111,28 @@ func (d *localDir) walk(ctx context.Context, visit func(file, name string, info 
 	return err
 }
 
-func (d *localDir) addFile(file, name string, info fs.FileInfo, add addFunc) (err error) {
-	link := ""
-	switch mode := info.Mode(); {
-	case mode&fs.ModeSocket != 0:
+func (d *localDir) addFile(file, name string, info fs.FileInfo, add addFunc) error {
+	if info.Mode()&fs.ModeSocket != 0 {
 		return nil // programs recreate their sockets
-	case mode&fs.ModeSymlink != 0:
-		if link, err = os.Readlink(file); err != nil {
-			return err
-		}
 	}
-	h, err := tar.FileInfoHeader(info, filepath.ToSlash(link))
+
+	entry, err := d.packer.Open(file, name, info)
 	if err != nil {
 		return err
 	}
-	if h.PAXRecords, err = attributes(file); err != nil {
+	defer entry.Close()
+	if entry.PAXRecords, err = attributes(file); err != nil {
 		return err
 	}
-	if !info.Mode().IsRegular() {
-		return add(name, h, nil)
+
+	if entry.Typeflag == tar.TypeLink {
+		d.meter.done += info.Size()
 	}
-	if id := d.before[name]; id.linked {
-		if first, seen := d.linked[id.inode]; seen {
-			d.meter.done += h.Size
-			h.Typeflag = tar.TypeLink
-			h.Linkname = first
-			return add(name, h, nil)
-		}
-		d.linked[id.inode] = name
+	if entry.Content == nil {
+		return add(name, entry.Header, nil)
 	}
-	f, err := os.Open(file)
-	if err != nil {
-		return err
-	}
-	defer f.Close()
-	d.meter.Reader = f
-	return add(name, h, &meteredFile{meter: &d.meter, file: f, start: d.meter.done})
+	d.meter.Reader = entry.Content
+	return add(name, entry.Header, &meteredFile{meter: &d.meter, file: entry.Content, start: d.meter.done})
 }
 
 // A meteredFile is a volumearchive.SparseFile. Its holes count as read.

@@ -9,7 +9,7 @@ import (
 	"strings"
 
 	"github.com/skein-dev/skein/cli/internal/clierr"
-	"github.com/skein-dev/skein/cli/internal/volumearchive"
+	"github.com/skein-dev/skein/internal/backup/tartree"
 )
 
 // lockFiles maps the files that a database empties or removes when it stops to that database. An
@@ -80,10 +80,10 @@ func (in *inspection) add(name string, h *tar.Header) error {
 		in.entries++
 	}
 	maps.DeleteFunc(h.PAXRecords, func(key, _ string) bool {
-		return key == volumearchive.AttributePrefix+"security.selinux" || strings.HasPrefix(key, volumearchive.AttributePrefix+"trusted.skein.")
+		return key == tartree.AttributePrefix+"security.selinux" || strings.HasPrefix(key, tartree.AttributePrefix+"trusted.skein.")
 	})
 	if slices.ContainsFunc([]string{"access", "default"}, func(kind string) bool {
-		return strings.Contains(h.PAXRecords["SCHILY.acl."+kind], "mask:") && h.PAXRecords[volumearchive.AttributePrefix+"system.posix_acl_"+kind] == ""
+		return strings.Contains(h.PAXRecords["SCHILY.acl."+kind], "mask:") && h.PAXRecords[tartree.AttributePrefix+"system.posix_acl_"+kind] == ""
 	}) {
 		in.acls.add(fmt.Sprintf("%q", name))
 	}

@@ -15,6 +15,6 @@ func stampOf(file string) (stamp, error) {
 	}
 	return stamp{
 		inode: inode{uint64(st.Dev), st.Ino}, //nolint:unconvert // the type of Dev varies by platform
-		size:  st.Size, modified: st.Mtim.Nano(), changed: st.Ctim.Nano(), linked: st.Nlink > 1,
+		size:  st.Size, modified: st.Mtim.Nano(), changed: st.Ctim.Nano(),
 	}, nil
 }

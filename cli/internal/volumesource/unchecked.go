@@ -34,16 +34,12 @@ type Copier struct {
 
 // NewCopier returns a Copier. The total that it passes to progress is 0.
 func NewCopier(w *volumearchive.Writer, progress func(done, total int64)) *Copier {
-	dir := localDir{before: map[string]stamp{}, linked: map[inode]string{}, meter: meter{report: progress}}
+	dir := localDir{meter: meter{report: progress}}
 	return &Copier{dir: dir, add: addTo(w)}
 }
 
 // Add adds a local file or directory, without its entries, under a name in the volume.
-func (c *Copier) Add(file, name string, info fs.FileInfo) (err error) {
-	c.dir.before[name], err = stampOf(file)
-	if err != nil {
-		return err
-	}
+func (c *Copier) Add(file, name string, info fs.FileInfo) error {
 	return c.dir.addFile(file, name, info, c.add)
 }
 

@@ -10,13 +10,15 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"github.com/skein-dev/skein/internal/backup/sparsetar"
 )
 
 // sparseArchive returns an archive of a sparse file and of the file "next".
 func sparseArchive(size int, sparseMap, data string) []byte {
 	var out bytes.Buffer
 	w := tar.NewWriter(&out)
-	body := sparseMap + strings.Repeat("\x00", -len(sparseMap)&(tarBlock-1)) + data
+	body := sparseMap + strings.Repeat("\x00", int(sparsetar.Padding(int64(len(sparseMap))))) + data
 
 	// Package tar refuses to write the records of a sparse file, so they are renamed afterwards.
 	records := map[string]string{"XXX.sparse.major": "1", "XXX.sparse.minor": "0", "XXX.sparse.realsize": fmt.Sprint(size)}

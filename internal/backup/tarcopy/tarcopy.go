@@ -3,7 +3,7 @@
 //
 // The CLI and the node each have their own code for walking directories and handling links, because
 // they face different threats. The node reads files that a container can swap at any time, and the
-// CLI unpacks an untrusted stream.
+// CLI unpacks an untrusted stream. Package tartree has the code that keeps owners and attributes.
 package tarcopy
 
 import (
@@ -72,33 +72,31 @@ func WriteFile(f *os.File, h *tar.Header, content io.Reader) error {
 var zeroes [32 << 10]byte
 
 func writeSparse(f *os.File, r io.Reader) error {
-	size, err := writeAt(f, 0, r, make([]byte, len(zeroes)))
-	if err != nil {
-		return err
-	}
-	return f.Truncate(size)
-}
-
-// writeAt copies r to an offset of f, except for blocks of zeroes, and returns the end of the data.
-// block is a buffer that is not larger than zeroes.
-func writeAt(f *os.File, offset int64, r io.Reader, block []byte) (int64, error) {
-	for {
+	block := make([]byte, len(zeroes))
+	for offset := int64(0); ; {
 		n, err := io.ReadFull(r, block)
-		if !bytes.Equal(block[:n], zeroes[:n]) {
-			if _, err := f.WriteAt(block[:n], offset); err != nil {
-				return 0, err
-			}
+		if err := writeUnlessZero(f, block[:n], offset); err != nil {
+			return err
 		}
 		offset += int64(n)
 		if errors.Is(err, io.EOF) {
-			return offset, nil
+			return f.Truncate(offset)
 		}
 		// After a short block, read again: the next read returns io.EOF at the end of the content,
 		// and another error if the stream was truncated.
 		if err != nil && (!errors.Is(err, io.ErrUnexpectedEOF) || n == 0) {
-			return 0, err
+			return err
 		}
 	}
+}
+
+// writeUnlessZero writes a block that is not larger than zeroes, or leaves a hole for it.
+func writeUnlessZero(f *os.File, block []byte, offset int64) error {
+	if bytes.Equal(block, zeroes[:len(block)]) {
+		return nil
+	}
+	_, err := f.WriteAt(block, offset)
+	return err
 }
 
 // Dirs creates directories and defers setting their permissions and times, since unpacking into

@@ -15,6 +15,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/skein-dev/skein/internal/backup/tarcopy"
+	"github.com/skein-dev/skein/internal/backup/tartree"
 )
 
 type inode struct{ dev, number uint64 }
@@ -66,37 +67,27 @@ func (c *copier) add(out *tar.Writer, dir int, name, entryName string, depth int
 	if err := unix.Fstatat(dir, name, &st, unix.AT_SYMLINK_NOFOLLOW); err != nil {
 		return &fs.PathError{Op: "stat", Path: entryName, Err: err}
 	}
-	h := &tar.Header{
-		Name: entryName, Mode: int64(st.Mode & 0o7777), Uid: int(st.Uid), Gid: int(st.Gid), Format: tar.FormatPAX,
-		ModTime: toTime(st.Mtim),
+	if kind := st.Mode & unix.S_IFMT; kind != unix.S_IFREG && kind != unix.S_IFDIR && kind != unix.S_IFLNK {
+		c.notice("%s: devices, pipes and sockets cannot be copied", entryName)
+		return nil
 	}
-	switch st.Mode & unix.S_IFMT {
-	case unix.S_IFREG:
-		return c.addFile(out, h, dir, name, &st)
-	case unix.S_IFDIR:
-		return c.addDir(out, h, dir, name, depth)
-	case unix.S_IFLNK:
-		target := make([]byte, tarcopy.MaxName+1)
-		n, err := unix.Readlinkat(dir, name, target)
-		if err != nil || n > tarcopy.MaxName {
-			return &fs.PathError{Op: "readlink", Path: entryName, Err: errors.Join(err, errIf(n > tarcopy.MaxName, "too long"))}
-		}
-		h.Typeflag = tar.TypeSymlink
-		h.Linkname = string(target[:n])
-		if err := c.count(0); err != nil {
-			return err
-		}
-		return out.WriteHeader(h)
-	}
-	c.notice("%s: devices, pipes and sockets cannot be copied", entryName)
-	return nil
-}
 
-func errIf(bad bool, text string) error {
-	if bad {
-		return errors.New(text)
+	h, err := tartree.HeaderAt(dir, name, &st)
+	if err != nil {
+		return &fs.PathError{Op: "readlink", Path: entryName, Err: err}
 	}
-	return nil
+	h.Name = entryName
+
+	switch h.Typeflag {
+	case tar.TypeReg:
+		return c.addFile(out, h, dir, name, &st)
+	case tar.TypeDir:
+		return c.addDir(out, h, dir, name, depth)
+	}
+	if err := c.count(0); err != nil {
+		return err
+	}
+	return out.WriteHeader(h)
 }
 
 // addDir archives a directory and its contents.
@@ -108,7 +99,6 @@ func (c *copier) addDir(out *tar.Writer, h *tar.Header, dir int, name string, de
 	f := os.NewFile(uintptr(fd), h.Name)
 	defer f.Close()
 	entryName := h.Name
-	h.Typeflag = tar.TypeDir
 	h.Name = entryName + "/"
 	if err := c.count(0); err != nil {
 		return err
@@ -168,7 +158,6 @@ func (c *copier) addFile(out *tar.Writer, h *tar.Header, dir int, name string, s
 		c.notice("%s: the file type changed during the copy", h.Name)
 		return nil // reported as a notice
 	}
-	h.Typeflag = tar.TypeReg
 	h.Size = st.Size
 	if st.Nlink > 1 {
 		key := inode{uint64(st.Dev), st.Ino} //nolint:unconvert // Dev is not uint64 on every architecture

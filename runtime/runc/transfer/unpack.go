@@ -9,14 +9,11 @@ import (
 	"os"
 	"path"
 	"strings"
-	"time"
 
 	"golang.org/x/sys/unix"
 
 	"github.com/skein-dev/skein/internal/backup/tarcopy"
 )
-
-func toTime(t unix.Timespec) time.Time { return time.Unix(t.Unix()) }
 
 // unpack extracts a tar archive to dst. If archive is true, all entries are extracted into the
 // directory dst. Otherwise the archive holds a single file or directory. That entry is placed

@@ -24,7 +24,6 @@ package archive
 import (
 	"crypto/sha256"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"io"
 	"time"
@@ -32,6 +31,7 @@ import (
 	"github.com/klauspost/compress/zstd"
 
 	"github.com/skein-dev/skein/internal/backup/sparsetar"
+	"github.com/skein-dev/skein/internal/backup/tartree"
 )
 
 // Top-level names in an archive.
@@ -94,8 +94,12 @@ func decompress(r io.Reader) (*zstd.Decoder, error) {
 	return zstd.NewReader(r, zstd.WithDecoderConcurrency(1), zstd.WithDecoderLowmem(true), zstd.WithDecoderMaxWindow(maxWindow))
 }
 
-// ErrDamaged is wrapped by the errors for an incomplete or invalid archive.
-var ErrDamaged = errors.New("the backup is damaged")
+var (
+	// ErrDamaged is wrapped by the errors for an incomplete or invalid archive.
+	ErrDamaged = tartree.ErrDamaged
+	// ErrNoRoom means that an archive's contents exceed the limit.
+	ErrNoRoom = tartree.ErrNoRoom
+)
 
 func damaged(format string, args ...any) error {
 	return fmt.Errorf("%w: %w", ErrDamaged, fmt.Errorf(format, args...))

@@ -2,20 +2,11 @@ package archive
 
 import (
 	"archive/tar"
-	"maps"
-	"slices"
-	"strings"
+	"errors"
 
+	"github.com/skein-dev/skein/internal/backup/tartree"
+	"github.com/skein-dev/skein/runtime/disk"
 	"github.com/skein-dev/skein/runtime/volume/xattr"
-)
-
-// attributePrefix is the PAX record prefix for extended attributes. Special characters in names are
-// escaped as in GNU tar.
-const attributePrefix = "SCHILY.xattr."
-
-var (
-	escapeAttribute   = strings.NewReplacer("%", "%25", "=", "%3D")
-	unescapeAttribute = strings.NewReplacer("%25", "%", "%3D", "=")
 )
 
 // attributes returns the extended attributes of a file as PAX records.
@@ -27,18 +18,28 @@ func attributes(path string) (map[string]string, error) {
 func attributeRecords(attrs []xattr.Attr) map[string]string {
 	records := make(map[string]string, len(attrs))
 	for _, a := range attrs {
-		records[attributePrefix+escapeAttribute.Replace(a.Name)] = a.Value
+		records[tartree.AttributeKey(a.Name)] = a.Value
 	}
 	return records
 }
 
-// headerAttributes returns the extended attributes in a header, in the order in which to set them.
-func headerAttributes(h *tar.Header) []xattr.Attr {
+// setAttributes sets the extended attributes of an entry. It adds a notice for each one that the
+// file system cannot store.
+func (r *reader) setAttributes(path, name string, h *tar.Header) error {
 	var attrs []xattr.Attr
-	for _, key := range slices.Sorted(maps.Keys(h.PAXRecords)) {
-		if name, ok := strings.CutPrefix(key, attributePrefix); ok {
-			attrs = append(attrs, xattr.Attr{Name: unescapeAttribute.Replace(name), Value: h.PAXRecords[key]})
+	for name, value := range tartree.Attributes(h) {
+		attrs = append(attrs, xattr.Attr{Name: name, Value: value})
+	}
+
+	for _, a := range xattr.EssentialFirst(attrs) {
+		err := xattr.Set(path, a)
+		if _, unsupported := errors.AsType[*xattr.UnsupportedError](err); !unsupported {
+			if err != nil {
+				return err
+			}
+		} else if a.Name != xattr.FSGroup {
+			r.result.notice("%s: %v", disk.QuotePath(name), err)
 		}
 	}
-	return xattr.EssentialFirst(attrs)
+	return nil
 }

@@ -12,6 +12,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/skein-dev/skein/internal/backup/sparsetar"
 	"github.com/skein-dev/skein/runtime/disk"
 )
 
@@ -30,8 +31,8 @@ func Compare(ctx context.Context, r io.Reader, dir int, locate func(name string)
 		return 0, false, err
 	}
 	defer zr.Close()
-	in := newTarReader(zr)
-	if _, err := readAbout(in.Reader); err != nil {
+	in := sparsetar.NewReader(zr)
+	if _, err := readAbout(in); err != nil {
 		return 0, false, err
 	}
 
@@ -45,7 +46,7 @@ func Compare(ctx context.Context, r io.Reader, dir int, locate func(name string)
 
 type comparison struct {
 	ctx         context.Context
-	in          *tarReader
+	in          *sparsetar.Reader
 	dir         int
 	locate      func(string) (string, bool)
 	entries     int64
@@ -131,7 +132,7 @@ func (c *comparison) entry(name string, h *tar.Header) error {
 		if st.Size != h.Size {
 			return errDiffers
 		}
-		return c.in.regular(h, func(saved *content) error { return c.content(parent, path.Base(name), saved) })
+		return c.content(parent, path.Base(name), contentOf(h, c.in))
 	case tar.TypeSymlink:
 		target, err := os.Readlink(disk.PathAt(parent, path.Base(name)))
 		same = err == nil && target == h.Linkname

@@ -11,6 +11,7 @@ import (
 	"strings"
 
 	"github.com/skein-dev/skein/internal/backup/sparsetar"
+	"github.com/skein-dev/skein/internal/backup/tartree"
 	"github.com/skein-dev/skein/runtime/disk"
 )
 
@@ -18,14 +19,18 @@ import (
 // nothing else uses. Archives are untrusted: no entry can escape the directory, and at most limit
 // bytes are written. On error, the directory is left partly populated.
 func Unpack(ctx context.Context, dir string, limit int64, archives ...io.Reader) (*Result, error) {
-	t, err := openTree(dir, limit)
+	r := &reader{ctx: ctx, sums: newFileSums(len(archives))}
+	t, err := tartree.NewUnpacker(dir, tartree.Options{
+		Limit: limit, Replace: true, SetAttributes: r.setAttributes,
+		Notice: func(format string, args ...any) { r.result.notice(format, args...) },
+	})
 	if err != nil {
 		return nil, err
 	}
-	defer t.close()
+	defer t.Close()
 
-	r := &reader{ctx: ctx, tree: t, queue: newWriteQueue(), sums: newFileSums(len(archives))}
-	t.notice = func(format string, args ...any) { r.result.notice(format, args...) }
+	r.tree = t
+	r.queue = newWriteQueue()
 	readErr := r.chain(archives)
 	writeErr := r.queue.close() // concerns an earlier entry than readErr
 	if err := cmp.Or(writeErr, readErr); err != nil {
@@ -33,9 +38,9 @@ func Unpack(ctx context.Context, dir string, limit int64, archives ...io.Reader)
 	}
 
 	if r.result != nil {
-		r.result.Bytes = t.written
+		r.result.Bytes = t.Written()
 	}
-	return r.result, t.finishDirs()
+	return r.result, t.FinishDirs()
 }
 
 // Check reads archives completely and verifies the checksums of their files. An incremental archive
@@ -55,14 +60,14 @@ func Describe(r io.Reader) (About, error) {
 		return About{}, err
 	}
 	defer zr.Close()
-	return readAbout(tar.NewReader(zr))
+	return readAbout(sparsetar.NewReader(zr))
 }
 
 // reader reads a chain of archives in order.
 type reader struct {
 	ctx       context.Context
-	tree      *tree       // nil when only verifying checksums
-	queue     *writeQueue // makes all changes to tree
+	tree      *tartree.Unpacker // nil when only verifying checksums
+	queue     *writeQueue       // makes all changes to tree
 	result    *Result
 	sums      *fileSums // checksums of the current regular files
 	partial   bool      // the full archive was not read
@@ -95,8 +100,8 @@ func (r *reader) archive(from io.Reader) error {
 		return err
 	}
 	defer zr.Close()
-	in := newTarReader(zr)
-	about, err := readAbout(in.Reader)
+	in := sparsetar.NewReader(zr)
+	about, err := readAbout(in)
 	if err != nil {
 		return cmp.Or(r.sourceErr, err)
 	}
@@ -124,7 +129,7 @@ func (r *reader) archive(from io.Reader) error {
 			if r.listed < r.sums.len() {
 				return damaged("%d files have no checksum", r.sums.len()-r.listed)
 			}
-			return r.checkTrailer(in.Reader, zr)
+			return r.checkTrailer(in, zr)
 		case h.Name == sparseSumsFile, h.Name == blockSumsFile:
 			err = r.compare(in)
 		case h.Name == deletedFile && about.Base != "":
@@ -143,7 +148,7 @@ type readerFunc func([]byte) (int, error)
 func (f readerFunc) Read(b []byte) (int, error) { return f(b) }
 
 // readAbout reads the first file of an archive.
-func readAbout(in *tar.Reader) (a About, err error) {
+func readAbout(in *sparsetar.Reader) (a About, err error) {
 	const maxAboutSize = 64 << 10
 	h, err := in.Next()
 	if err != nil || h.Name != aboutFile || h.Size > maxAboutSize {
@@ -186,20 +191,15 @@ func (r *reader) classify(err error) error {
 	if r.sourceErr != nil {
 		return r.sourceErr
 	}
-	if local := (*localError)(nil); errors.As(err, &local) || errors.Is(err, ErrDamaged) {
+	if local := (*tartree.LocalError)(nil); errors.As(err, &local) || errors.Is(err, ErrDamaged) {
 		return err
 	}
 	return damaged("%w", err)
 }
 
-// localError is a failure of the local host, which does not indicate a damaged archive.
-type localError struct{ error }
-
-func (e *localError) Unwrap() error { return e.error }
-
 // checkTrailer verifies that no entry follows, and reads to the end so that zstd verifies its own
 // checksum.
-func (r *reader) checkTrailer(in *tar.Reader, zr io.Reader) error {
+func (r *reader) checkTrailer(in *sparsetar.Reader, zr io.Reader) error {
 	if h, err := in.Next(); err == nil {
 		return damaged("unexpected entry %s after the checksums", disk.QuotePath(h.Name))
 	} else if !errors.Is(err, io.EOF) {
@@ -217,7 +217,7 @@ func (r *reader) delete(in io.Reader) error {
 	err := readDeleted(in, func(name string) error {
 		deleted[name] = true
 		if r.tree != nil {
-			return r.queue.add(deletedFile, len(name), func() error { return r.tree.remove(name) })
+			return r.queue.add(deletedFile, len(name), func() error { return r.tree.Remove(name) })
 		}
 		return nil
 	})
@@ -233,7 +233,7 @@ func (r *reader) delete(in io.Reader) error {
 const entrySize = 512
 
 // file processes one tar entry from the volume's data directory.
-func (r *reader) file(h *tar.Header, in *tarReader) error {
+func (r *reader) file(h *tar.Header, in *sparsetar.Reader) error {
 	name := "."
 	if h.Name != dataDir+"/" {
 		var err error
@@ -244,7 +244,7 @@ func (r *reader) file(h *tar.Header, in *tarReader) error {
 		return damaged("not a directory")
 	}
 	if r.tree != nil {
-		if err := r.queue.add(h.Name, len(in.headers), func() error { return r.tree.take(entrySize) }); err != nil {
+		if err := r.queue.add(h.Name, in.HeaderSize(), func() error { return r.tree.Reserve(entrySize) }); err != nil {
 			return err
 		}
 	}
@@ -254,7 +254,7 @@ func (r *reader) file(h *tar.Header, in *tarReader) error {
 	r.sums.remove(name)
 	switch h.Typeflag {
 	case tar.TypeReg:
-		return in.regular(h, func(c *content) error { return r.regular(name, h, c) })
+		return r.regular(name, h, contentOf(h, in))
 	case tar.TypeLink:
 		target, err := dataPath(h.Linkname)
 		if err != nil {
@@ -267,16 +267,25 @@ func (r *reader) file(h *tar.Header, in *tarReader) error {
 			return damaged("hard link to missing file %s", disk.QuotePath(target))
 		}
 		if r.tree != nil {
-			return r.queue.add(h.Name, 0, func() error { return r.tree.link(name, target) })
+			return r.queue.add(h.Name, 0, func() error { return r.tree.Link(name, target) })
 		}
 	case tar.TypeDir, tar.TypeSymlink, tar.TypeFifo, tar.TypeChar, tar.TypeBlock:
 		if r.tree != nil {
-			return r.queue.add(h.Name, 0, func() error { return r.tree.special(name, h) })
+			return r.queue.add(h.Name, 0, func() error { return r.tree.Add(name, h) })
 		}
 	default:
 		return damaged("unsupported entry type %q", h.Typeflag)
 	}
 	return nil
+}
+
+// contentOf returns the content of the current entry, which is a regular file.
+func contentOf(h *tar.Header, in *sparsetar.Reader) *content {
+	comment := h.PAXRecords[sparsetar.CommentRecord]
+	return &content{
+		size: h.Size, parts: in.Parts(), sparse: comment == sparsetar.Comment, sumBlock: commentBlockSize(comment),
+		read: func(b []byte, _ int64) (int, error) { return io.ReadFull(in, b) },
+	}
 }
 
 // regular reads a regular file to its end and records its checksum.
@@ -294,17 +303,17 @@ func (r *reader) regular(name string, h *tar.Header, c *content) error {
 		return fill(nil)
 	}
 
-	if err := r.queue.add(h.Name, 0, func() error { return r.tree.create(name) }); err != nil {
+	if err := r.queue.add(h.Name, 0, func() error { return r.tree.Create(name) }); err != nil {
 		return err
 	}
 	err := fill(func(b []byte, offset int64) error {
 		data := r.queue.keep(b)
-		return r.queue.add(h.Name, len(data), func() error { return r.tree.write(data, offset) })
+		return r.queue.add(h.Name, len(data), func() error { return r.tree.Write(data, offset) })
 	})
 	if err != nil {
 		return err
 	}
-	return r.queue.add(h.Name, 0, func() error { return r.tree.finishFile(h) })
+	return r.queue.add(h.Name, 0, func() error { return r.tree.FinishFile(h) })
 }
 
 // compare compares the files that were read with a list of checksums.

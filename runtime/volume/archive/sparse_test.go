@@ -1,13 +1,11 @@
 package archive
 
 import (
-	"archive/tar"
 	"bytes"
 	"errors"
 	"io"
 	"os"
 	"path/filepath"
-	"strings"
 	"testing"
 	"time"
 
@@ -97,42 +95,4 @@ func TestSparseChecksumIgnoresTheLayout(t *testing.T) {
 	if a != b {
 		t.Errorf("equal content has different checksums %x and %x", a, b)
 	}
-}
-
-func TestLargestSparseMapIsReadable(t *testing.T) {
-	t.Parallel()
-	c := &content{}
-	for i := range int64(sparsetar.MaxParts) {
-		c.parts = append(c.parts, sparsetar.Part{Offset: 1<<62 + i<<47, Length: 1 << 46})
-	}
-	want := &tar.Header{Name: "data/f", Size: 1<<63 - 1, ModTime: time.Unix(-13e9, 25e7)}
-	var out bytes.Buffer
-	_, err := sparsetar.WriteHeader(&out, want, c.parts, false)
-	noError(t, err)
-	in := newTarReader(&out)
-	h, err := in.Next()
-	noError(t, err)
-	parts, err := parseSparseMap(in.headers, h.Size)
-	noError(t, err)
-	if len(parts) != sparsetar.MaxParts+1 || !h.ModTime.Equal(want.ModTime) {
-		t.Errorf("read %d parts and mtime %v, want %d and %v", len(parts), h.ModTime, sparsetar.MaxParts+1, want.ModTime)
-	}
-}
-
-func FuzzSparseMap(f *testing.F) {
-	f.Add("2\n0\n10\n100\n0\n", int64(100))
-	f.Add("2\n50\n10\n0\n10\n", int64(100))
-	f.Fuzz(func(t *testing.T, text string, size int64) {
-		header := make([]byte, sparsetar.BlockSize)
-		copy(header[sparsetar.MagicOffset:], sparsetar.Magic)
-		blocks := string(header) + text + strings.Repeat("\x00", int(sparsetar.Padding(int64(len(text)))))
-		parts, _ := parseSparseMap([]byte(blocks), size)
-		end := int64(0)
-		for _, p := range parts {
-			if p.Offset < end || p.Offset+p.Length < p.Offset || p.Offset+p.Length > size {
-				t.Fatalf("parseSparseMap returned overlapping or out-of-range parts %v for a file of %d bytes", parts, size)
-			}
-			end = p.Offset + p.Length
-		}
-	})
 }

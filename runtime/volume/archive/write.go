@@ -21,6 +21,7 @@ import (
 
 	"github.com/skein-dev/skein/internal/backup/backupsource"
 	"github.com/skein-dev/skein/internal/backup/sparsetar"
+	"github.com/skein-dev/skein/internal/backup/tartree"
 	"github.com/skein-dev/skein/runtime/disk"
 )
 
@@ -149,7 +150,10 @@ func (a *writer) file(name string) error {
 	if err := unix.Fstat(fd, &st); err != nil {
 		return err
 	}
-	h, err := header(fd, &st)
+	h, err := tartree.HeaderAt(fd, "", &st)
+	if errors.Is(err, tartree.ErrSocket) {
+		return errChanged // the plan has no sockets
+	}
 	if err != nil {
 		return err
 	}
@@ -186,40 +190,6 @@ func (a *writer) file(name string) error {
 	data, err := a.regular(fd, name, h, sparse)
 	a.sums[name] = fileSum{data: data, sparse: sparse}
 	return err
-}
-
-// header returns the tar header of a file, without its name and extended attributes.
-func header(fd int, st *unix.Stat_t) (*tar.Header, error) {
-	h := &tar.Header{
-		Mode: int64(st.Mode & 0o7777), Uid: int(st.Uid), Gid: int(st.Gid), ModTime: time.Unix(st.Mtim.Unix()), Format: tar.FormatPAX,
-	}
-	switch st.Mode & unix.S_IFMT {
-	case unix.S_IFREG:
-		h.Typeflag = tar.TypeReg
-		h.Size = st.Size
-	case unix.S_IFDIR:
-		h.Typeflag = tar.TypeDir
-	case unix.S_IFLNK:
-		h.Typeflag = tar.TypeSymlink
-		target := make([]byte, unix.PathMax)
-		n, err := unix.Readlinkat(fd, "", target)
-		if err != nil {
-			return nil, err
-		}
-		h.Linkname = string(target[:n])
-	case unix.S_IFIFO:
-		h.Typeflag = tar.TypeFifo
-	case unix.S_IFCHR, unix.S_IFBLK:
-		h.Typeflag = tar.TypeChar
-		if st.Mode&unix.S_IFMT == unix.S_IFBLK {
-			h.Typeflag = tar.TypeBlock
-		}
-		h.Devmajor = int64(unix.Major(st.Rdev))
-		h.Devminor = int64(unix.Minor(st.Rdev))
-	default:
-		return nil, errChanged
-	}
-	return h, nil
 }
 
 // errChanged means that a source file was modified while it was being archived.

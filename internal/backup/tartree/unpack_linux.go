@@ -1,4 +1,4 @@
-package archive
+package tartree
 
 import (
 	"archive/tar"
@@ -16,13 +16,27 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/skein-dev/skein/runtime/disk"
-	"github.com/skein-dev/skein/runtime/volume/xattr"
+	"github.com/skein-dev/skein/internal/storage/beneath"
 )
 
-// tree is a directory that archives are unpacked into. It never follows symlinks, so no entry can
-// escape it.
-type tree struct {
+// Options control an Unpacker.
+type Options struct {
+	// Limit is the number of bytes that may be written or reserved.
+	Limit int64
+	// Replace lets an entry replace an earlier one of the same name. Otherwise that is an error.
+	Replace bool
+	// SetAttributes sets the extended attributes of the entry name on the file at path, and must not
+	// follow a symlink there. It is called only for entries that have some.
+	SetAttributes func(path, name string, h *tar.Header) error
+	// Notice reports metadata that could not be restored.
+	Notice func(format string, args ...any)
+}
+
+// An Unpacker creates entries in a directory that nothing else uses. It never follows symlinks, so
+// no entry can escape the directory. Names must be clean and local, and may exceed PATH_MAX. The
+// directory itself is ".".
+type Unpacker struct {
+	opt        Options
 	fd         int
 	cachedFD   int      // the most recently used directory, or -1
 	cachedName string   // its path
@@ -30,46 +44,50 @@ type tree struct {
 	written    int64    // bytes of file data
 	file       *newFile // the regular file that is being written, or nil
 	dirs       map[string]*tar.Header
-	notice     func(format string, args ...any) // reports metadata that could not be restored
 }
 
-func openTree(dir string, limit int64) (*tree, error) {
+// NewUnpacker returns an Unpacker for dir, which must not be a symlink.
+func NewUnpacker(dir string, opt Options) (*Unpacker, error) {
 	fd, err := unix.Open(dir, unix.O_PATH|unix.O_DIRECTORY|unix.O_CLOEXEC|unix.O_NOFOLLOW, 0)
 	if err != nil {
 		return nil, &fs.PathError{Op: "open", Path: dir, Err: err}
 	}
-	return &tree{fd: fd, cachedFD: -1, remaining: limit, dirs: map[string]*tar.Header{}}, nil
+	return &Unpacker{opt: opt, fd: fd, cachedFD: -1, remaining: opt.Limit, dirs: map[string]*tar.Header{}}, nil
 }
 
-func (t *tree) close() {
-	if t.file != nil {
-		_ = unix.Close(t.file.fd)
+// Close releases the descriptors. It does not call FinishDirs.
+func (u *Unpacker) Close() {
+	if u.file != nil {
+		_ = unix.Close(u.file.fd)
 	}
-	t.closeCached()
-	_ = unix.Close(t.fd)
+	u.closeCached()
+	_ = unix.Close(u.fd)
 }
 
-func (t *tree) closeCached() {
-	if t.cachedFD >= 0 {
-		_ = unix.Close(t.cachedFD)
-		t.cachedFD = -1
+// Written returns the bytes of file data so far, excluding holes.
+func (u *Unpacker) Written() int64 { return u.written }
+
+func (u *Unpacker) closeCached() {
+	if u.cachedFD >= 0 {
+		_ = unix.Close(u.cachedFD)
+		u.cachedFD = -1
 	}
 }
 
 // parent opens the directory that contains name, and returns it with the base name.
-func (t *tree) parent(name string) (int, string, error) {
+func (u *Unpacker) parent(name string) (int, string, error) {
 	dir := path.Dir(name)
 	base := path.Base(name)
-	if t.cachedFD >= 0 && t.cachedName == dir {
-		return t.cachedFD, base, nil
+	if u.cachedFD >= 0 && u.cachedName == dir {
+		return u.cachedFD, base, nil
 	}
-	t.closeCached()
-	fd, err := disk.OpenBeneath(t.fd, dir, unix.O_PATH|unix.O_DIRECTORY)
+	u.closeCached()
+	fd, err := beneath.Open(u.fd, dir, unix.O_PATH|unix.O_DIRECTORY)
 	if err != nil {
-		return -1, "", damaged("open parent directory of %s: %w", disk.QuotePath(name), err)
+		return -1, "", damaged("open parent directory of %s: %w", beneath.QuotePath(name), err)
 	}
-	t.cachedFD = fd
-	t.cachedName = dir
+	u.cachedFD = fd
+	u.cachedName = dir
 	return fd, base, nil
 }
 
@@ -77,18 +95,18 @@ func localErr(op, name string, err error) error {
 	if err == nil {
 		return nil
 	}
-	return &localError{&fs.PathError{Op: op, Path: disk.QuotePath(name), Err: err}}
+	return &LocalError{&fs.PathError{Op: op, Path: beneath.QuotePath(name), Err: err}}
 }
 
-// remove removes a file or a directory tree, if it exists. For "." it empties the root.
-func (t *tree) remove(name string) error {
-	defer t.closeCached()
-	if t.dirs[name] != nil {
-		maps.DeleteFunc(t.dirs, func(dir string, _ *tar.Header) bool {
+// Remove removes a file or a directory tree, if it exists. For "." it empties the root.
+func (u *Unpacker) Remove(name string) error {
+	defer u.closeCached()
+	if u.dirs[name] != nil {
+		maps.DeleteFunc(u.dirs, func(dir string, _ *tar.Header) bool {
 			return name == "." || dir == name || strings.HasPrefix(dir, name+"/")
 		})
 	}
-	dirFD, base, err := t.parent(name)
+	dirFD, base, err := u.parent(name)
 	if errors.Is(err, unix.ENOENT) || errors.Is(err, unix.ENOTDIR) {
 		return nil
 	}
@@ -96,25 +114,29 @@ func (t *tree) remove(name string) error {
 		return err
 	}
 	if name != "." {
-		return localErr("remove", name, os.RemoveAll(disk.PathAt(dirFD, base)))
+		return localErr("remove", name, os.RemoveAll(beneath.PathAt(dirFD, base)))
 	}
-	list, err := os.ReadDir(disk.PathAt(dirFD, "."))
+	list, err := os.ReadDir(beneath.PathAt(dirFD, "."))
 	for _, e := range list {
-		err = errors.Join(err, os.RemoveAll(disk.PathAt(dirFD, e.Name())))
+		err = errors.Join(err, os.RemoveAll(beneath.PathAt(dirFD, e.Name())))
 	}
 	return localErr("remove", name, err)
 }
 
-// prepare returns the parent directory and base name for a new file. It removes an existing file,
-// but not a directory.
-func (t *tree) prepare(name string) (int, string, error) {
-	dirFD, base, err := t.parent(name)
+// prepare returns the parent directory and base name for a new file. With Options.Replace, it
+// removes an existing file, but not a directory.
+func (u *Unpacker) prepare(name string) (int, string, error) {
+	dirFD, base, err := u.parent(name)
 	if err != nil {
 		return -1, "", err
 	}
+	if !u.opt.Replace {
+		return dirFD, base, nil
+	}
+
 	err = unix.Unlinkat(dirFD, base, 0)
 	if errors.Is(err, unix.EISDIR) {
-		return -1, "", damaged("%s is both a directory and a file", disk.QuotePath(name))
+		return -1, "", damaged("%s is both a directory and a file", beneath.QuotePath(name))
 	}
 	if err != nil && !errors.Is(err, unix.ENOENT) {
 		return -1, "", localErr("replace", name, err)
@@ -122,11 +144,11 @@ func (t *tree) prepare(name string) (int, string, error) {
 	return dirFD, base, nil
 }
 
-// take counts n bytes against the limit.
-func (t *tree) take(n int64) error {
-	t.remaining -= n
-	if t.remaining < 0 {
-		return &localError{ErrNoRoom}
+// Reserve counts n bytes against the limit.
+func (u *Unpacker) Reserve(n int64) error {
+	u.remaining -= n
+	if u.remaining < 0 {
+		return &LocalError{ErrNoRoom}
 	}
 	return nil
 }
@@ -164,9 +186,9 @@ func (f *newFile) writeAt(b []byte, offset int64) error {
 	return nil
 }
 
-// create starts a regular file. Only write may be called until finishFile.
-func (t *tree) create(name string) error {
-	dirFD, base, err := t.parent(name)
+// Create starts a regular file. Only Write may be called until FinishFile.
+func (u *Unpacker) Create(name string) error {
+	dirFD, base, err := u.parent(name)
 	if err != nil {
 		return err
 	}
@@ -174,7 +196,7 @@ func (t *tree) create(name string) error {
 	const flags = unix.O_WRONLY | unix.O_CREAT | unix.O_EXCL | unix.O_CLOEXEC | unix.O_NOFOLLOW
 	fd, err := unix.Openat(dirFD, base, flags, 0o600)
 	if errors.Is(err, unix.EEXIST) {
-		if dirFD, base, err = t.prepare(name); err != nil {
+		if dirFD, base, err = u.prepare(name); err != nil {
 			return err
 		}
 		fd, err = unix.Openat(dirFD, base, flags, 0o600)
@@ -183,14 +205,14 @@ func (t *tree) create(name string) error {
 		return localErr("create", name, err)
 	}
 
-	t.file = &newFile{fd: fd, name: name}
+	u.file = &newFile{fd: fd, name: name}
 	return nil
 }
 
-// finishFile closes the new file, and sets its size and metadata.
-func (t *tree) finishFile(h *tar.Header) error {
-	f := t.file
-	t.file = nil
+// FinishFile closes the new file, and sets its size and metadata.
+func (u *Unpacker) FinishFile(h *tar.Header) error {
+	f := u.file
+	u.file = nil
 
 	var truncateErr error
 	if f.end != h.Size {
@@ -202,14 +224,14 @@ func (t *tree) finishFile(h *tar.Header) error {
 		return localErr("write", f.name, err)
 	}
 
-	dirFD, base, err := t.parent(f.name)
+	dirFD, base, err := u.parent(f.name)
 	if err != nil {
 		return err
 	}
-	return t.finish(dirFD, base, f.name, h)
+	return u.finish(dirFD, base, f.name, h)
 }
 
-// finishPlain is a faster tree.finish for most files, which saves three lookups of the name. It reports false
+// finishPlain is a faster Unpacker.finish for most files, which saves three lookups of the name. It reports false
 // if that is still needed, also to report an error.
 func (f *newFile) finishPlain(h *tar.Header) bool {
 	seconds := h.ModTime.Unix()
@@ -236,20 +258,13 @@ func (f *newFile) finishPlain(h *tar.Header) bool {
 	return errno == 0
 }
 
-func hasAttributes(h *tar.Header) bool {
-	for key := range h.PAXRecords {
-		if strings.HasPrefix(key, attributePrefix) {
-			return true
-		}
-	}
-	return false
-}
-
 // holeSize is the smallest run of zeros that becomes a hole.
 const holeSize = 4 << 10
 
-// write writes b at an offset of the new file, and leaves holes for blocks of zeros.
-func (t *tree) write(b []byte, offset int64) error {
+var zeros [holeSize]byte
+
+// Write writes b at an offset of the new file, and leaves holes for blocks of zeros.
+func (u *Unpacker) Write(b []byte, offset int64) error {
 	// skip returns the end of the run of zero or non-zero blocks that starts at from.
 	skip := func(from int, zero bool) int {
 		for from < len(b) {
@@ -263,31 +278,29 @@ func (t *tree) write(b []byte, offset int64) error {
 	}
 	for start := skip(0, true); start < len(b); {
 		end := skip(start, false)
-		if err := t.take(int64(end - start)); err != nil {
+		if err := u.Reserve(int64(end - start)); err != nil {
 			return err
 		}
-		if err := t.file.writeAt(b[start:end], offset+int64(start)); err != nil {
+		if err := u.file.writeAt(b[start:end], offset+int64(start)); err != nil {
 			return err
 		}
-		t.written += int64(end - start)
+		u.written += int64(end - start)
 		start = skip(end, true)
 	}
 	return nil
 }
 
-// ErrNoRoom means that an archive's contents exceed the limit.
-var ErrNoRoom = errors.New("not enough space for the data")
-
-func (t *tree) link(name, target string) error {
-	from, err := disk.OpenBeneath(t.fd, path.Dir(target), unix.O_PATH|unix.O_DIRECTORY)
+// Link creates a hard link to an earlier entry.
+func (u *Unpacker) Link(name, target string) error {
+	from, err := beneath.Open(u.fd, path.Dir(target), unix.O_PATH|unix.O_DIRECTORY)
 	if err != nil {
-		return damaged("%s is a hard link to missing file %s", disk.QuotePath(name), disk.QuotePath(target))
+		return damaged("%s is a hard link to missing file %s", beneath.QuotePath(name), beneath.QuotePath(target))
 	}
 	defer unix.Close(from)
 	if name == target {
-		return damaged("%s is a hard link to itself", disk.QuotePath(name))
+		return damaged("%s is a hard link to itself", beneath.QuotePath(name))
 	}
-	dirFD, base, err := t.prepare(name)
+	dirFD, base, err := u.prepare(name)
 	if err != nil {
 		return err
 	}
@@ -296,30 +309,31 @@ func (t *tree) link(name, target string) error {
 
 var fileTypes = map[byte]uint32{tar.TypeFifo: unix.S_IFIFO, tar.TypeChar: unix.S_IFCHR, tar.TypeBlock: unix.S_IFBLK}
 
-func (t *tree) special(name string, h *tar.Header) error {
+// Add creates a directory, a symlink, a pipe or a device.
+func (u *Unpacker) Add(name string, h *tar.Header) error {
 	if h.Typeflag == tar.TypeDir {
 		if !hasAttributes(h) {
 			h.PAXRecords = nil // the header is kept until the end, and they take most of its memory
 		}
-		t.dirs[name] = h
+		u.dirs[name] = h
 		if name == "." {
 			return nil
 		}
-		dirFD, base, err := t.parent(name)
+		dirFD, base, err := u.parent(name)
 		if err != nil {
 			return err
 		}
 		err = unix.Mkdirat(dirFD, base, 0o700)
-		if errors.Is(err, unix.EEXIST) {
+		if errors.Is(err, unix.EEXIST) && u.opt.Replace {
 			var st unix.Stat_t
 			if err := unix.Fstatat(dirFD, base, &st, unix.AT_SYMLINK_NOFOLLOW); err != nil || st.Mode&unix.S_IFMT != unix.S_IFDIR {
-				return damaged("%s is both a file and a directory", disk.QuotePath(name))
+				return damaged("%s is both a file and a directory", beneath.QuotePath(name))
 			}
 			return nil
 		}
 		return localErr("create", name, err)
 	}
-	dirFD, base, err := t.prepare(name)
+	dirFD, base, err := u.prepare(name)
 	if err != nil {
 		return err
 	}
@@ -334,12 +348,12 @@ func (t *tree) special(name string, h *tar.Header) error {
 	if err != nil {
 		return localErr("create", name, err)
 	}
-	return t.finish(dirFD, base, name, h)
+	return u.finish(dirFD, base, name, h)
 }
 
 // finish sets a file's owner, mode, attributes and times, in an order in which no step undoes an
 // earlier one.
-func (t *tree) finish(dirFD int, base, name string, h *tar.Header) error {
+func (u *Unpacker) finish(dirFD int, base, name string, h *tar.Header) error {
 	if err := unix.Fchownat(dirFD, base, h.Uid, h.Gid, unix.AT_SYMLINK_NOFOLLOW); err != nil {
 		return localErr("chown", name, err)
 	}
@@ -348,22 +362,17 @@ func (t *tree) finish(dirFD int, base, name string, h *tar.Header) error {
 			return localErr("chmod", name, err)
 		}
 	}
-	for _, a := range headerAttributes(h) {
-		err := xattr.Set(disk.PathAt(dirFD, base), a)
-		if unsupported := (*xattr.UnsupportedError)(nil); !errors.As(err, &unsupported) {
-			if err != nil {
-				return localErr("restore", name, err)
-			}
-		} else if a.Name != xattr.FSGroup {
-			t.notice("%s: %v", disk.QuotePath(name), err)
+	if hasAttributes(h) {
+		if err := u.opt.SetAttributes(beneath.PathAt(dirFD, base), name, h); err != nil {
+			return localErr("restore", name, err)
 		}
 	}
-	return localErr("set the time of", name, t.setTime(dirFD, base, name, h.ModTime))
+	return localErr("set the time of", name, u.setTime(dirFD, base, name, h.ModTime))
 }
 
 // setTime sets the modification time. It adds a notice if the time is outside the file system's
 // range.
-func (t *tree) setTime(dirFD int, base, name string, mtime time.Time) error {
+func (u *Unpacker) setTime(dirFD int, base, name string, mtime time.Time) error {
 	// Not UnixNano, which only covers the years 1678 to 2262.
 	ts, err := unix.TimeToTimespec(mtime)
 	if err == nil {
@@ -377,29 +386,29 @@ func (t *tree) setTime(dirFD int, base, name string, mtime time.Time) error {
 		return err
 	}
 	if st.Mtim.Sec != ts.Sec {
-		t.notice("%s: the file system cannot store its modification time %s", disk.QuotePath(name), mtime.UTC().Format(time.DateOnly))
+		u.opt.Notice("%s: the file system cannot store its modification time %s", beneath.QuotePath(name), mtime.UTC().Format(time.DateOnly))
 	}
 	return nil
 }
 
-// finishDirs applies the metadata of all directories, deepest first, once their contents are in
+// FinishDirs applies the metadata of all directories, deepest first, once their contents are in
 // place.
-func (t *tree) finishDirs() error {
-	names := make([]string, 0, len(t.dirs))
-	for name := range t.dirs {
+func (u *Unpacker) FinishDirs() error {
+	names := make([]string, 0, len(u.dirs))
+	for name := range u.dirs {
 		names = append(names, name)
 	}
 	slices.Sort(names)
 	for _, name := range slices.Backward(names) {
-		dirFD := t.fd
+		dirFD := u.fd
 		base := "."
 		if name != "." {
 			var err error
-			if dirFD, base, err = t.parent(name); err != nil {
+			if dirFD, base, err = u.parent(name); err != nil {
 				return err
 			}
 		}
-		if err := t.finish(dirFD, base, name, t.dirs[name]); err != nil {
+		if err := u.finish(dirFD, base, name, u.dirs[name]); err != nil {
 			return err
 		}
 	}

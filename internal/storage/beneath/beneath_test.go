@@ -1,4 +1,4 @@
-package disk
+package beneath
 
 import (
 	"context"
@@ -7,6 +7,7 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"unicode/utf8"
 
 	"golang.org/x/sys/unix"
 )
@@ -41,5 +42,17 @@ func TestOpenat2SurvivesRenamesElsewhere(t *testing.T) {
 			t.Fatal(err)
 		}
 		unix.Close(fd)
+	}
+}
+
+func TestQuotePath(t *testing.T) {
+	t.Parallel()
+	for path, want := range map[string]string{"a/é b": "a/é b", "caf\xe9": `"caf\xe9"`, "a\nb": `"a\nb"`} {
+		if got := QuotePath(path); got != want {
+			t.Errorf("QuotePath(%q) = %s, want %s", path, got, want)
+		}
+	}
+	if got := QuotePath("x" + strings.Repeat("é", 3000) + "/file"); len(got) > 200 || !utf8.ValidString(got) || !strings.Contains(got, "/file") {
+		t.Errorf("QuotePath of a long path = %s, want at most 200 bytes of valid UTF-8 that include the file name", got)
 	}
 }
