@@ -165,6 +165,9 @@ type newFile struct {
 // restore, and not only in the sync at its end.
 const writebackSize = 8 << 20
 
+// minWriteback is the size from which the rest of a file is worth a request of its own.
+const minWriteback = 256 << 10
+
 func (f *newFile) writeAt(b []byte, offset int64) error {
 	for len(b) > 0 {
 		n, err := unix.Pwrite(f.fd, b, offset)
@@ -180,10 +183,14 @@ func (f *newFile) writeAt(b []byte, offset int64) error {
 
 	f.end = offset
 	if f.end-f.flushed >= writebackSize {
-		_ = unix.SyncFileRange(f.fd, f.flushed, f.end-f.flushed, unix.SYNC_FILE_RANGE_WRITE) // the sync reports errors
-		f.flushed = f.end
+		f.startWriteback()
 	}
 	return nil
+}
+
+func (f *newFile) startWriteback() {
+	_ = unix.SyncFileRange(f.fd, f.flushed, f.end-f.flushed, unix.SYNC_FILE_RANGE_WRITE) // the sync reports errors
+	f.flushed = f.end
 }
 
 // Create starts a regular file. Only Write may be called until FinishFile.
@@ -219,6 +226,9 @@ func (u *Unpacker) FinishFile(h *tar.Header) error {
 		truncateErr = unix.Ftruncate(f.fd, h.Size)
 	}
 	finished := truncateErr == nil && f.finishPlain(h)
+	if f.end-f.flushed >= minWriteback {
+		f.startWriteback()
+	}
 	closeErr := unix.Close(f.fd)
 	if err := errors.Join(truncateErr, closeErr); err != nil || finished {
 		return localErr("write", f.name, err)
