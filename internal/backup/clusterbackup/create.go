@@ -11,6 +11,8 @@ import (
 	"hash"
 	"io"
 	"slices"
+	"strings"
+	"sync"
 	"time"
 
 	"filippo.io/age"
@@ -68,9 +70,11 @@ type writer struct {
 	record    Record
 	contents  Contents
 
-	started []string // names in the store that may exist
-	upload  *upload  // of the objects, while they are being written
-	done    bool     // the export has sent everything
+	mu      sync.Mutex // guards started and record.Files, so that files can be added concurrently
+	started []string   // names in the store that may exist
+
+	upload *upload // of the objects, while they are being written
+	done   bool    // the export has sent everything
 }
 
 // exported reports whether a whole export was received.
@@ -78,8 +82,8 @@ func (w *writer) exported() bool {
 	return w.done && w.upload == nil && len(w.contents.Of(Objects)) == 1
 }
 
-// finish writes the contents, reads the directory back, and writes the record.
-func (w *writer) finish(ctx context.Context) error {
+// putContents writes the contents, and reads the directory back.
+func (w *writer) putContents(ctx context.Context) error {
 	if err := w.contents.checkClaimNames(); err != nil {
 		return fmt.Errorf("the export is invalid: %w", err)
 	}
@@ -99,7 +103,14 @@ func (w *writer) finish(ctx context.Context) error {
 	if err := checkFiles(ctx, w.store, &w.record); err != nil {
 		return fmt.Errorf("read back the backup: %w", err)
 	}
-	if data, err = json.MarshalIndent(w.record, "", "  "); err != nil {
+	return nil
+}
+
+// putRecord marks the backup as finished.
+func (w *writer) putRecord(ctx context.Context) error {
+	slices.SortFunc(w.record.Files, func(a, b File) int { return strings.Compare(a.Name, b.Name) })
+	data, err := json.MarshalIndent(w.record, "", "  ")
+	if err != nil {
 		return err
 	}
 	f, err := w.put(ctx, recordFile, bytes.NewReader(append(data, '\n')), int64(len(data)))
@@ -224,6 +235,9 @@ func (w *writer) addEncrypted(ctx context.Context, name string, data []byte) err
 // add stores a file and lists it in the record.
 func (w *writer) add(ctx context.Context, name string, r io.Reader, sizeHint int64) error {
 	f, err := w.put(ctx, name, r, sizeHint)
+
+	w.mu.Lock()
+	defer w.mu.Unlock()
 	w.record.Files = append(w.record.Files, f)
 	return err
 }
@@ -231,7 +245,10 @@ func (w *writer) add(ctx context.Context, name string, r io.Reader, sizeHint int
 // put stores a file of the backup and returns its size and checksum.
 func (w *writer) put(ctx context.Context, name string, r io.Reader, sizeHint int64) (File, error) {
 	path := w.record.ID + "/" + name
+	w.mu.Lock()
 	w.started = append(w.started, path)
+	w.mu.Unlock()
+
 	sum := newChecksum()
 	if err := w.store.Put(ctx, path, io.TeeReader(r, sum), sizeHint); err != nil {
 		return File{}, fmt.Errorf("write %s: %w", name, err)

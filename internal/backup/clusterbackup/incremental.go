@@ -14,6 +14,8 @@ import (
 	"strings"
 	"time"
 
+	"golang.org/x/sync/errgroup"
+
 	"github.com/skein-dev/skein/internal/backup/blocks"
 )
 
@@ -94,13 +96,16 @@ func (w *Writer) start(l *listing, isNew bool) (err error) {
 	if err := w.startLease(); err != nil {
 		return err
 	}
-	if err := w.files.putKey(w.ctx); err != nil {
-		return err
-	}
-	if isNew {
-		return w.packs.set.put(w.ctx, w.files.store)
-	}
-	return w.packs.loadKnown(w.ctx, l, w.files.record.Namespace)
+
+	var steps errgroup.Group
+	steps.Go(func() error { return w.files.putKey(w.ctx) })
+	steps.Go(func() error {
+		if isNew {
+			return w.packs.set.put(w.ctx, w.files.store)
+		}
+		return w.packs.loadKnown(w.ctx, l, w.files.record.Namespace)
+	})
+	return steps.Wait()
 }
 
 func (w *Writer) startLease() error {
@@ -226,11 +231,6 @@ func (w *Writer) commit() error {
 	if err != nil {
 		return err
 	}
-	for _, list := range w.lists {
-		if err := w.putList(&w.files.contents.Parts[list.part], list.extents); err != nil {
-			return err
-		}
-	}
 	record := &w.files.record
 	record.DataOnly = len(w.files.contents.Of(Objects)) == 0
 	record.Packs.Added = w.packs.added
@@ -243,22 +243,31 @@ func (w *Writer) commit() error {
 	if text.Len() > maxMetadata {
 		return fmt.Errorf("the backup needs too many packs (%d); back up each namespace separately", len(packs))
 	}
-	if err := w.files.add(w.ctx, packsFile, &text, int64(text.Len())); err != nil {
+
+	// Each file costs a distant store several round trips.
+	var steps errgroup.Group
+	steps.Go(func() error { return w.files.add(w.ctx, packsFile, &text, int64(text.Len())) })
+	steps.Go(func() error { return forEach(w.ctx, w.lists, w.putList) })
+	if err := steps.Wait(); err != nil {
 		return err
 	}
-	if err := w.confirm(packs); err != nil {
+
+	steps.Go(func() error { return w.confirm(packs) })
+	steps.Go(func() error { return w.files.putContents(w.ctx) })
+	if err := steps.Wait(); err != nil {
 		return err
 	}
-	return w.files.finish(w.ctx)
+	return w.files.putRecord(w.ctx)
 }
 
-func (w *Writer) putList(part *Part, extents []extent) error {
+func (w *Writer) putList(ctx context.Context, l partList) error {
+	part := &w.files.contents.Parts[l.part]
 	var list bytes.Buffer
 	z, err := blocks.NewEncoder(&list)
 	if err != nil {
 		return err
 	}
-	for _, e := range extents {
+	for _, e := range l.extents {
 		fmt.Fprintln(z, w.packs.packs[e.pack].name, e.offset, e.length)
 	}
 	if err := z.Close(); err != nil {
@@ -266,7 +275,7 @@ func (w *Writer) putList(part *Part, extents []extent) error {
 	}
 	sum := sha256.Sum256(list.Bytes())
 	part.SHA256 = hex.EncodeToString(sum[:])
-	return w.files.addEncrypted(w.ctx, part.File, list.Bytes())
+	return w.files.addEncrypted(ctx, part.File, list.Bytes())
 }
 
 // confirm checks that no pack was deleted, or chosen for deletion, before packs.txt protected it.

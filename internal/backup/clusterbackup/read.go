@@ -15,12 +15,9 @@ import (
 
 // checkFiles compares the files in a backup's directory with their checksums.
 func checkFiles(ctx context.Context, store Store, r *Record) error {
-	for _, f := range r.Files {
-		if err := copyFile(ctx, io.Discard, store, r.ID, f); err != nil {
-			return err
-		}
-	}
-	return nil
+	return forEachSmall(ctx, store, r.Files, func(ctx context.Context, f File) error {
+		return copyFile(ctx, io.Discard, store, r.ID, f)
+	})
 }
 
 func copyFile(ctx context.Context, w io.Writer, store Store, id string, f File) error {

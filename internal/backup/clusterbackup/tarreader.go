@@ -22,6 +22,8 @@ const (
 	// maxOpenPacks limits the packs that stay open between windows. Each costs up to 200 KiB and its
 	// table.
 	maxOpenPacks = 256
+	// Opening a pack takes several round trips, so the packs of this many windows are opened together.
+	windowsAhead = 16
 )
 
 // A tarReader joins the extents of a part.
@@ -215,18 +217,24 @@ func (r *tarReader) fill() error {
 	return err
 }
 
-// openPacks opens the packs of the next window.
+// openPacks opens the packs of the next window. If any was closed, it also opens those of later windows.
 func (r *tarReader) openPacks() error {
 	var closed []uint32
-	for i, size := 0, 0; i < len(r.extents) && size < len(r.window); i++ {
-		e := r.extents[i]
+	size := 0
+	for _, e := range r.extents {
+		isAhead := size >= len(r.window)
+		isWorthwhile := len(closed) > 0 && len(r.open) < maxOpenPacks && size < windowsAhead*len(r.window)
+		if isAhead && !isWorthwhile {
+			break
+		}
+
 		size += int(e.length)
 		if r.open[e.pack] == nil {
 			r.open[e.pack] = new(packReader)
 			closed = append(closed, e.pack)
 		}
 	}
-	return forEach(r.ctx, closed, func(_ context.Context, pack uint32) error {
+	return forEachSmall(r.ctx, r.backup.store, closed, func(_ context.Context, pack uint32) error {
 		opened, err := r.backup.openPack(r.ctx, r.backup.packs[pack])
 		if err == nil {
 			*r.open[pack] = *opened
@@ -243,6 +251,9 @@ func (r *tarReader) plan() (map[uint32][]piece, error) {
 	for len(r.extents) > 0 && size < len(r.window) {
 		e := &r.extents[0]
 		pack := r.open[e.pack]
+		if pack == nil { // compressed pieces have left room for more than openPacks has counted
+			break
+		}
 		p := piece{frame: pack.frameAt(int64(e.offset))}
 		if p.frame == len(pack.frames) {
 			return nil, pack.explain(errExtent)
@@ -255,12 +266,11 @@ func (r *tarReader) plan() (map[uint32][]piece, error) {
 		if p.compressed {
 			filled = int(f.storedEnd - f.stored)
 		}
-		space := max(length, filled) // openPacks has counted the uncompressed length
-		if size+space > len(r.window) && size > 0 {
+		if size+filled > len(r.window) && size > 0 {
 			break
 		}
-		if space > len(r.window) {
-			r.window = make([]byte, space)
+		if filled > len(r.window) {
+			r.window = make([]byte, filled)
 		}
 
 		p.offset = int(int64(e.offset) - f.data)
@@ -270,7 +280,7 @@ func (r *tarReader) plan() (map[uint32][]piece, error) {
 		}
 		pieces[e.pack] = append(pieces[e.pack], p)
 		r.addSegment(p, length)
-		size += space
+		size += filled
 		e.offset += uint32(length)
 		e.length -= uint32(length)
 		if e.length == 0 {
