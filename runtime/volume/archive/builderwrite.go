@@ -50,7 +50,8 @@ func (b *Builder) Write(w blocks.Writer, about About, files iter.Seq[replication
 	}
 
 	return writeBlocks(b.ctx, w, about, func(yield func(*replication.File, *storedFile) bool) {
-		for f := range files {
+		var f replication.File // allocated once
+		for f = range files {
 			if !yield(&f, b.files[cmp.Or(f.Link, f.Path)]) {
 				return
 			}

@@ -16,6 +16,8 @@ import (
 // A change to regularHeader needs a new stateMagic, or unchanged files keep their old headers.
 const stateMagic = "skein builder state 2\n"
 
+const stateCheckSize = 16
+
 // State returns what Resume needs. base must describe what the Builder has received.
 func (b *Builder) State(base *replication.Baseline) ([]byte, error) {
 	if err := b.endFile(); err != nil {
@@ -23,7 +25,8 @@ func (b *Builder) State(base *replication.Baseline) ([]byte, error) {
 	}
 
 	encoded := base.Encode()
-	state := binary.AppendUvarint([]byte(stateMagic), uint64(len(encoded)))
+	state := make([]byte, 0, len(encoded)+b.stateSize())
+	state = binary.AppendUvarint(append(state, stateMagic...), uint64(len(encoded)))
 	state = append(state, encoded...)
 	for f := range base.Contents() {
 		stored := b.files[f.Path]
@@ -46,6 +49,15 @@ func (b *Builder) State(base *replication.Baseline) ([]byte, error) {
 
 	check := xxh3.Hash128(state).Bytes()
 	return append(state, check[:]...), nil
+}
+
+// stateSize returns an upper bound for the size of the state without its Baseline.
+func (b *Builder) stateSize() int {
+	size := len(stateMagic) + binary.MaxVarintLen64 + stateCheckSize
+	for _, stored := range b.files {
+		size += 1 + len(stored.sum) + binary.MaxVarintLen32 + len(stored.described) + (1+len(stored.ids))*len(blocks.ID{})
+	}
+	return size
 }
 
 // Resume makes a new Builder continue an earlier one whose store had the same Scheme. It returns the
@@ -71,9 +83,8 @@ func (b *Builder) Resume(state []byte) (*replication.Baseline, error) {
 }
 
 func parseState(state []byte) (*replication.Baseline, map[string]*storedFile) {
-	const checkSize = 16
-	end := len(state) - checkSize
-	if end < 0 || xxh3.Hash128(state[:end]).Bytes() != [checkSize]byte(state[end:]) {
+	end := len(state) - stateCheckSize
+	if end < 0 || xxh3.Hash128(state[:end]).Bytes() != [stateCheckSize]byte(state[end:]) {
 		return nil, nil
 	}
 

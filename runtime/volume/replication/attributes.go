@@ -17,13 +17,17 @@ import (
 // readAttributes returns the extended attributes of a file, sorted and encoded.
 func readAttributes(name string) (string, error) {
 	attrs, err := xattr.List(name)
+	return encodeAttributes(attrs), err
+}
+
+func encodeAttributes(attrs []xattr.Attr) string {
 	var out []byte
 	for _, a := range attrs {
 		if a.Name != "security.selinux" { // labels are assigned on the node where the container runs
 			out = appendString(appendString(out, a.Name), a.Value)
 		}
 	}
-	return string(out), err
+	return string(out)
 }
 
 func decodeAttributes(encoded string) []xattr.Attr {

@@ -7,6 +7,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/skein-dev/skein/runtime/volume/xattr"
 )
 
 // file reads a regular file and passes the blocks that the receiver lacks to the sink.
@@ -41,6 +43,11 @@ func (s *scan) file(fd int, name string, e *entry) error {
 	if err := CheckSize(e.size); err != nil {
 		return err
 	}
+	attrs, err := xattr.ListOpen(fileFD)
+	if err != nil {
+		return err
+	}
+	e.xattrs = encodeAttributes(attrs)
 	e.blocks = make([]sum, numBlocks(e.size))
 	s.reading = e
 	r := &fileReader{scan: s, fd: fileFD, entry: e}

@@ -342,7 +342,8 @@ func (x *index) save(path string, durability atomicfile.Durability) error {
 
 func (x *index) encode() []byte {
 	now := readClock()
-	b := appendString([]byte(indexMagic), now.boot)
+	b := append(make([]byte, 0, x.estimateSize()), indexMagic...)
+	b = appendString(b, now.boot)
 	b = binary.AppendUvarint(b, uint64(now.bootTime))
 	sum := x.digest()
 	b = append(b, sum[:]...)
@@ -360,6 +361,16 @@ func (x *index) encode() []byte {
 	}
 	checksum := xxh3.Hash128(b).Bytes()
 	return append(b, checksum[:]...)
+}
+
+// estimateSize returns the approximate size of the encoded index. A buffer that grows would leave several
+// times its size as garbage.
+func (x *index) estimateSize() (size int) {
+	const numbersSize = 64 // of one entry
+	for _, e := range x.entries {
+		size += numbersSize + len(e.path) + len(e.link) + len(e.target) + len(e.xattrs) + len(e.blocks)*len(sum{})
+	}
+	return size
 }
 
 // clock identifies a boot and the setting of its wall clock. After a reboot or a clock step, a file

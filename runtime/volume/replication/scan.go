@@ -226,7 +226,7 @@ func (s *scan) entry(fd int, name, full string, st status, now time.Time) (*entr
 	case unix.S_IFCHR, unix.S_IFBLK:
 		e.device = st.rdev
 	}
-	if err == nil {
+	if err == nil && !e.regular() {
 		e.xattrs, err = readAttributes(pathAt(fd, name))
 	}
 	if err != nil {

@@ -23,6 +23,19 @@ type Attr struct{ Name, Value string }
 // List returns the attributes of a file, sorted by name. They include ACLs and capabilities.
 func List(path string) ([]Attr, error) {
 	list, err := read(func(b []byte) (int, error) { return unix.Llistxattr(path, b) })
+	return withValues(list, err, func(name string) (string, error) { return Get(path, name) })
+}
+
+// ListOpen is like List for an open file. It is faster, because it resolves no path.
+func ListOpen(fd int) ([]Attr, error) {
+	list, err := read(func(b []byte) (int, error) { return unix.Flistxattr(fd, b) })
+	return withValues(list, err, func(name string) (string, error) {
+		return read(func(b []byte) (int, error) { return unix.Fgetxattr(fd, name, b) })
+	})
+}
+
+// withValues returns the attributes for the result of a call to listxattr.
+func withValues(list string, err error, get func(name string) (string, error)) ([]Attr, error) {
 	if errors.Is(err, unix.ENOTSUP) || err == nil && list == "" {
 		return nil, nil
 	}
@@ -33,7 +46,7 @@ func List(path string) ([]Attr, error) {
 	slices.Sort(names)
 	attrs := make([]Attr, 0, len(names))
 	for _, name := range names {
-		value, err := Get(path, name)
+		value, err := get(name)
 		if errors.Is(err, unix.ENODATA) || errors.Is(err, unix.ENOTSUP) {
 			continue
 		}
