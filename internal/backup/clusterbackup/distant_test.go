@@ -58,3 +58,29 @@ func TestParallelUploads(t *testing.T) {
 		}
 	})
 }
+
+func TestRestoreOpensPacksTogether(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const (
+			windows   = 8
+			roundTrip = time.Second
+		)
+		c := newChain(t, windows*4*frameData)
+		r := c.backUp()
+		c.store = distantStore{hookedStore{c.mem, func(_, name string, run func() error) error {
+			if strings.HasPrefix(name, packsDir) {
+				time.Sleep(roundTrip)
+			}
+			return run()
+		}}}
+
+		start := time.Now()
+		if err := c.restore(r); err != nil {
+			t.Fatal(err)
+		}
+		// A window takes one request to each pack, and opening a pack takes several more.
+		if got := int(time.Since(start) / roundTrip); got > 2*windows {
+			t.Errorf("%d windows took %d round trips, want at most two for each", windows, got)
+		}
+	})
+}
