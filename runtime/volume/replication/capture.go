@@ -10,6 +10,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/skein-dev/skein/runtime/volume/internal/workqueue"
 	"github.com/skein-dev/skein/runtime/volume/xattr"
 )
 
@@ -20,9 +21,8 @@ var ErrNoScratch = errors.New("the disk is too full to buffer the data that chan
 // A Destination receives the content of one volume from a Capture. A later pass sends only the
 // blocks that have changed. Blocks of zeros are never sent; File.BlockSum identifies them.
 type Destination interface {
-	// Begin starts a version of a regular file, whose attributes and block sums may not be known
-	// yet. If fresh is set, earlier data for the path is obsolete, and all of the file's blocks
-	// follow in ascending order.
+	// Begin starts a version of a regular file, whose block sums are not known yet. If fresh is set,
+	// earlier data for the path is obsolete, and all of the file's blocks follow in ascending order.
 	Begin(f File, fresh bool) error
 	// Block sets a block of the current file. It does not retain data.
 	Block(index int, data []byte) error
@@ -205,6 +205,11 @@ type call struct {
 	index int
 }
 
+type queuedCall struct {
+	call
+	data []byte
+}
+
 func (w *capturer) send(c call, data []byte) error {
 	if c.begin != nil {
 		return w.dst.Begin(*c.begin, c.fresh)
@@ -218,14 +223,20 @@ func (w *capturer) livePass(ctx context.Context) (r passResult, err error) {
 		w.startTracking()
 	}
 
+	// The Destination hashes and encodes files while the scan reads the next ones.
+	queue := workqueue.New(func(c queuedCall) error { return w.send(c.call, c.data) })
 	s := &scan{last: w.sent, tracker: w.tracker}
-	w.sent, err = w.scan(ctx, s, func(c call, data []byte) error {
+	w.sent = nil
+	scanned, scanErr := w.scan(ctx, s, func(c call, data []byte) error {
 		r.sent += int64(len(data))
-		return w.send(c, data)
+		return queue.Add(queuedCall{c, queue.Keep(data)}, len(data))
 	})
-	if err != nil {
+	r.took = time.Since(start) - s.waited
+	if err := cmp.Or(queue.Close(), scanErr); err != nil {
 		return r, err
 	}
+
+	w.sent = scanned
 	if w.tracker != nil && !w.tracker.walked {
 		w.tracker.endWalk(w.sent)
 		r.walked = true
@@ -233,7 +244,6 @@ func (w *capturer) livePass(ctx context.Context) (r passResult, err error) {
 
 	r.changed = s.dirty
 	r.read = s.read.Load()
-	r.took = time.Since(start) - s.waited
 	return r, nil
 }
 
@@ -347,7 +357,9 @@ func (c *callSink) call(what call, data []byte) error {
 }
 
 func (c *callSink) file(_ string, _ int64, fresh bool) error {
-	return c.call(call{begin: new(c.scan.reading.file()), fresh: fresh}, nil)
+	f := c.scan.reading.file()
+	f.sums = nil // the scan is still writing them
+	return c.call(call{begin: &f, fresh: fresh}, nil)
 }
 
 func (c *callSink) data(offset int64, b []byte) error {
