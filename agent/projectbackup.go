@@ -21,8 +21,9 @@ func (g *apiGroup) connectProjectBackups() {
 	dir := filepath.Join(g.cfg.DataDir, "project-backups")
 	paths := hostfiles.NewPlanner(hostfiles.Config{
 		Node: g.cfg.Name, DataDir: g.cfg.DataDir, RecordFile: filepath.Join(dir, "included.json"),
-		Untrusted: g.untrustedPaths, Vanished: g.node.VanishedHostPath,
+		Untrusted: g.untrustedPaths, Vanished: g.node.VanishedHostPath, LastDisk: g.node.LastDiskOfHostPath,
 	})
+	g.HostRestores.Include = paths.Include
 	g.ClusterBackups.Projects.Local = backup.NewProjects(backup.ProjectConfig{
 		Backups: g.volume.backups, Store: store.ReplicaStore, Pods: g.node.Node, Mirrors: g.volume.mirrors,
 		Paths: paths, StateDir: filepath.Join(dir, "cache"),

@@ -134,8 +134,17 @@ func (w *podWorker) observeHostPath(pod *corev1.Pod, name string) {
 // vanished. It returns "" if there is none.
 func (n *Node) VanishedHostPath(dir string) string { return n.hostData.FindVanished(dir, n.cfg.Now()) }
 
-// ExpectHostPath keeps containers from starting on a path while that has no files.
-func (n *Node) ExpectHostPath(path string) { n.hostData.Expect(path, n.cfg.Now()) }
+// LastDiskOfHostPath returns the mount point of the disk that last had the files of a path, or "".
+func (n *Node) LastDiskOfHostPath(path string) string { return n.hostData.LastDisk(path) }
+
+// ExpectHostPath keeps containers from starting on a path while that has no files. If isStandIn is set, the
+// present contents of the path do not count.
+func (n *Node) ExpectHostPath(path string, isStandIn bool) {
+	if isStandIn {
+		n.hostData.Reject(path, n.cfg.Now())
+	}
+	n.hostData.Expect(path, n.cfg.Now())
+}
 
 // ForgetHostPaths accepts the present files of the paths that match, which a restore has written.
 func (n *Node) ForgetHostPaths(match func(path string) bool) { n.hostData.Forget(match) }

@@ -53,6 +53,24 @@ func (c *converter) recordBackupChoices(annotations map[string]string) {
 	put(annotations, hostpaths.AnnotationExcluded, hostpaths.FormatList(paths[false]))
 }
 
+// recordProfilePaths adds the host paths of the services with a profile to the annotations of the Namespace,
+// so that backups have them before the profile is applied. The list is the same for any active profiles.
+func (c *converter) recordProfilePaths(annotations map[string]string) {
+	if c.placing == nil {
+		return
+	}
+
+	var paths []string
+	for _, s := range c.allServices() {
+		for _, m := range c.ownMounts(s) {
+			if name := c.hostPathOf(m); name != "" && len(s.Profiles) > 0 {
+				paths = append(paths, name)
+			}
+		}
+	}
+	put(annotations, hostpaths.AnnotationProfilePaths, hostpaths.FormatList(paths))
+}
+
 // recordSources adds the files from which a project in place was read to the annotations of the Namespace,
 // so that backups have them. It omits those that backups look for anyway.
 func (c *converter) recordSources(annotations map[string]string) {

@@ -60,3 +60,17 @@ secrets:
 		t.Errorf("got the source files %q, want %q", got, want)
 	}
 }
+
+func TestPathsOfInactiveProfilesAreRecorded(t *testing.T) {
+	m, err := convertPlaced(t, `
+services:
+  app: {image: app, volumes: [./data:/data]}
+  admin: {image: app, profiles: [tools], volumes: [./admin:/data]}`, &InPlace{Node: "n1", Directory: "/srv/shop"}, Stored{})
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	if got := nestedObject(m.Objects[0].Fields, "metadata", "annotations")[hostpaths.AnnotationProfilePaths]; got != "/srv/shop/admin" {
+		t.Errorf("got the paths %q, want /srv/shop/admin", got)
+	}
+}

@@ -127,6 +127,7 @@ func (c *converter) convert() {
 	c.recordRequiredPaths(annotations)
 	c.recordBackupChoices(annotations)
 	c.recordSources(annotations)
+	c.recordProfilePaths(annotations)
 	c.out.remoteClaims = c.claims.remote
 	for _, group := range c.groups() {
 		c.workload(group)

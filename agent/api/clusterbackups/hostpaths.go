@@ -81,7 +81,9 @@ func (s *Server) requestPaths(requests pathRequests, p *project) (unplaced []str
 				unplaced = append(unplaced, name)
 			}
 			for _, node := range nodes {
-				requests.add(node, p.request(name, !isWritten(spec, v.Name)))
+				r := p.request(name, !isWritten(spec, v.Name))
+				r.MustExist = slices.Contains(hostpaths.Required(p.namespace.Annotations), name)
+				requests.add(node, r)
 			}
 		}
 	}
@@ -90,10 +92,10 @@ func (s *Server) requestPaths(requests pathRequests, p *project) (unplaced []str
 	}
 
 	node := p.placement.Spec.Node
-	for _, granted := range p.placement.Spec.Paths { // the data of a service outlasts "down"
-		_, converted := p.placement.Status.VolumeOf(granted.Path)
-		if !converted && requests.find(node, p.namespace.Name, granted.Path) == nil {
-			r := p.request(granted.Path, granted.ReadOnly)
+	for _, idle := range slices.Concat(p.placement.Spec.Paths, p.profilePaths()) { // the data of a service outlasts "down"
+		_, converted := p.placement.Status.VolumeOf(idle.Path)
+		if !converted && requests.find(node, p.namespace.Name, idle.Path) == nil {
+			r := p.request(idle.Path, idle.ReadOnly)
 			r.Optional = true
 			requests.add(node, r)
 		}
@@ -105,6 +107,19 @@ func (s *Server) requestPaths(requests pathRequests, p *project) (unplaced []str
 		requests.add(node, r)
 	}
 	return unplaced
+}
+
+// profilePaths returns the paths of the services with a profile, which may never have been applied. No
+// administrator has granted such a path, so only those in the project's directory count.
+func (p *project) profilePaths() (paths []inplace.Path) {
+	dir := p.placement.Spec.Directory
+	for _, name := range hostpaths.ProfilePaths(p.namespace.Annotations) {
+		name = path.Clean(name)
+		if dir != "/" && inplace.Within(name, dir) && len(paths) < maxSources {
+			paths = append(paths, inplace.Path{Path: name, ReadOnly: true})
+		}
+	}
+	return paths
 }
 
 // add merges the requests of one project for a path.

@@ -38,29 +38,12 @@ func (e *export) sendProjects(ctx context.Context) error {
 		}
 	}
 
-	e.inv.warnOfLinks(plan.GetPaths())
 	for _, u := range unitsOf(e.inv.projects, e.inv.claims, plan.GetPaths()) {
 		if err := e.sendUnit(ctx, u); err != nil {
 			return err
 		}
 	}
 	return nil
-}
-
-// warnOfLinks reports the paths that share files through a symbolic link, which a backup does not have.
-func (inv *inventory) warnOfLinks(paths []*skeinv1.PlannedHostPath) {
-	for _, link := range paths {
-		if link.GetRealPath() == link.GetPath().GetPath() {
-			continue
-		}
-		for _, other := range paths {
-			isSame := other.GetPath().GetNode() == link.GetPath().GetNode() && other.GetRealPath() == link.GetRealPath()
-			if other != link && isSame {
-				inv.warn("%s and %s are one directory through a symbolic link, and a new server gets two copies; mount one name in all projects",
-					link.GetPath().GetPath(), other.GetPath().GetPath())
-			}
-		}
-	}
 }
 
 func (e *export) sendMissingPath(p *skeinv1.UnsavedHostPath) error {

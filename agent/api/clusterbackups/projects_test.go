@@ -10,8 +10,10 @@ import (
 	"time"
 
 	"github.com/google/go-cmp/cmp"
+	appsv1 "k8s.io/api/apps/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/cluster"
 	volumebackup "github.com/skein-dev/skein/agent/volume/backup"
 	"github.com/skein-dev/skein/internal/backup/backupsource"
@@ -37,7 +39,7 @@ func (n *fakeNode) Plan(_ context.Context, req *skeinv1.PlanPathsRequest) (*skei
 		}
 		if byPath[use.GetPath()] == nil {
 			byPath[use.GetPath()] = &skeinv1.SavedHostPath{Node: "n1", Path: use.GetPath()}
-			out.Paths = append(out.Paths, &skeinv1.PlannedHostPath{Path: byPath[use.GetPath()], RealPath: use.GetPath()})
+			out.Paths = append(out.Paths, &skeinv1.PlannedHostPath{Path: byPath[use.GetPath()]})
 		}
 		byPath[use.GetPath()].Uses = append(byPath[use.GetPath()].Uses, use)
 	}
@@ -205,4 +207,37 @@ func TestHostPathsWaitForTheUpgrade(t *testing.T) {
 	if record.Format != 2 || len(contents.HostPaths) != 1 {
 		t.Errorf("the backup has format %d and leaves out %q, want a format that 0.7.0 reads, without /srv/db", record.Format, contents.HostPaths)
 	}
+}
+
+func TestChangedGlobalServiceStaysStoppedUntilItsStep(t *testing.T) {
+	w, _ := startProjects(t)
+	w.addProject("shop", "n1")
+	const agent = `{apiVersion: apps/v1, kind: DaemonSet, metadata: {name: agent, namespace: shop, labels: {app: agent},
+  annotations: {compose.skein.dev/depends-on: db}}, spec: {selector: {matchLabels: {app: agent}}, template: {metadata: {labels: {app: agent}},
+  spec: {containers: [{name: c, image: "agent:%d"}], volumes: [{name: v, hostPath: {path: /srv/agent}}]}}}}`
+	w.MustApply(`{apiVersion: apps/v1, kind: Deployment, metadata: {name: db, namespace: shop, labels: {app: db}},
+  spec: {selector: {matchLabels: {app: db}}, template: {metadata: {labels: {app: db}}, spec: {containers: [{name: c, image: db}]}}}}`)
+	w.MustApply(fmt.Sprintf(agent, 1))
+	w.Server.ClusterBackups.Projects.Local = nil // the restore needs only the objects
+	b := w.mustExport("")
+	w.MustApply(fmt.Sprintf(agent, 2))
+
+	expect := func(w *world, when, image string, selectsNodes bool) {
+		t.Helper()
+		spec := w.get(object.KindDaemonSet, "agent").(*appsv1.DaemonSet).Spec.Template.Spec
+		if spec.Containers[0].Image != image || (len(spec.NodeSelector) == 0) != selectsNodes {
+			t.Errorf("%s: the image is %s, and the node selector %v", when, spec.Containers[0].Image, spec.NodeSelector)
+		}
+	}
+	hosts := &skeinv1.HostRestoreOptions{SwitchedPaths: []string{"/srv/agent"}}
+	w.mustRestore(b, &request{Phase: prepare, Replace: true, Hosts: hosts})
+	w.mustRestore(b, &request{Phase: workloads, Replace: true, Hosts: hosts, Step: 1})
+	expect(w, "after the first step", "agent:2", false)
+
+	other := start(t)
+	other.restoreAll(w.mustExport(""), "", false)
+	expect(other, "in a backup from during the restore", "agent:2", true)
+
+	w.mustRestore(b, &request{Phase: workloads, Replace: true, Hosts: hosts, Step: 2})
+	expect(w, "after its own step", "agent:1", true)
 }

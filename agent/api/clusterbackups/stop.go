@@ -59,6 +59,9 @@ func (list objects) clearStops() {
 			*object.KindOf(obj).Scale(obj) = &n
 		}
 		annotate(obj, backup.AnnotationStoppedReplicas, "")
+		if set, ok := obj.(*appsv1.DaemonSet); ok {
+			delete(set.Spec.Template.Spec.NodeSelector, labelNoNode)
+		}
 	}
 }
 
@@ -189,7 +192,10 @@ func (r *restore) listUsers() error {
 // migrate that data. The last phase of the restore brings back the templates and replica counts.
 func (r *restore) stopChanged(ctx context.Context, workloads []*manifest.Saved) error {
 	for _, s := range workloads {
-		if s.Kind.Scale == nil {
+		stop := r.scaleToZero
+		if s.Kind.Name == object.KindDaemonSet {
+			stop = r.deselectNodes
+		} else if s.Kind.Scale == nil {
 			continue
 		}
 		action, err := r.action(s)
@@ -199,7 +205,7 @@ func (r *restore) stopChanged(ctx context.Context, workloads []*manifest.Saved) 
 		if action == manifest.Unchanged || action == manifest.Created || action == actionKept {
 			continue
 		}
-		if err := r.edit(ctx, s.Key(), r.scaleToZero); err != nil {
+		if err := r.edit(ctx, s.Key(), stop); err != nil {
 			return err
 		}
 	}
@@ -221,6 +227,24 @@ func (r *restore) scaleToZero(obj object.Object) {
 	if set, ok := obj.(*appsv1.StatefulSet); ok && set.Spec.PersistentVolumeClaimRetentionPolicy != nil {
 		set.Spec.PersistentVolumeClaimRetentionPolicy.WhenScaled = appsv1.RetainPersistentVolumeClaimRetentionPolicyType
 	}
+}
+
+// labelNoNode is a label that no node has.
+const labelNoNode = "backup.skein.dev/stopped-by-restore"
+
+// deselectNodes is scaleToZero for a DaemonSet. Its claims need no such step, because their holds last until
+// its step of the last phase. The holds of host paths end after the first.
+func (r *restore) deselectNodes(obj object.Object) {
+	set, ok := obj.(*appsv1.DaemonSet)
+	if !ok || !r.usesSwitchedPath(obj) {
+		return
+	}
+
+	spec := &set.Spec.Template.Spec
+	if spec.NodeSelector == nil {
+		spec.NodeSelector = map[string]string{}
+	}
+	spec.NodeSelector[labelNoNode] = "true"
 }
 
 // replacedClaims returns the claims that get the backup's data.

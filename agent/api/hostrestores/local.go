@@ -6,6 +6,7 @@ import (
 	"io"
 	"os"
 	"path"
+	"path/filepath"
 	"slices"
 
 	"connectrpc.com/connect/v2"
@@ -26,6 +27,7 @@ type call struct {
 	start   *skeinv1.RestorePathsStart
 	session *hostrestore.Session
 	staged  []int
+	empty   []string // those of the lacking paths that had no files at the start
 }
 
 func (s *Server) restore(ctx context.Context, start *skeinv1.RestorePathsStart, client stream) error {
@@ -52,17 +54,21 @@ func (s *Server) restore(ctx context.Context, start *skeinv1.RestorePathsStart, 
 }
 
 func pathOf(saved *skeinv1.SavedHostPath, directories map[string]string) hostrestore.Path {
-	p := hostrestore.Path{Name: saved.GetPath(), File: saved.GetFile(), Exclude: saved.GetExclude(), MountPoint: saved.GetMountPoint()}
+	p := hostrestore.Path{Name: saved.GetPath(), File: saved.GetFile(), Exclude: saved.GetExclude(), MountPoint: saved.GetMountPoint(), Inner: saved.GetInner()}
+	if l := saved.GetLink(); l != nil {
+		p.Link = &hostrestore.Link{Target: l.GetTarget(), Rest: l.GetRest(), UID: l.GetUid(), GID: l.GetGid()}
+	}
 	for _, name := range saved.GetSkipped() {
 		p.Skipped = append(p.Skipped, string(name))
 	}
 	for _, d := range saved.GetParents() {
-		p.Parents = append(p.Parents, hostrestore.Directory{UID: d.GetUid(), GID: d.GetGid(), Mode: d.GetMode()})
+		p.Parents = append(p.Parents, hostrestore.Directory{UID: d.GetUid(), GID: d.GetGid(), Mode: d.GetMode(), AccessACL: d.GetAccessAcl(), DefaultACL: d.GetDefaultAcl()})
 	}
 	p.ReadOnly = true
+	name := path.Join(p.Name, saved.GetLink().GetRest())
 	for _, use := range saved.GetUses() {
 		p.ReadOnly = p.ReadOnly && (use.GetReadOnly() || use.GetSource())
-		if dir := directories[use.GetNamespace()]; dir != "" && inplace.Within(p.Name, dir) {
+		if dir := directories[use.GetNamespace()]; dir != "" && inplace.Within(name, dir) {
 			p.Project = dir
 		}
 	}
@@ -88,16 +94,30 @@ func (c *call) describe(placements []*placement.ProjectPlacement) error {
 	for i, found := range c.session.States {
 		state := &skeinv1.HostPathState{
 			RealPath: found.Path, MountPoint: found.MountPoint, HasFiles: found.HasFiles, Restored: found.Restored,
-			LacksDisk: found.LacksDisk, InSystemTree: found.InSystemTree, Pods: c.affected(users, i),
+			LacksDisk: found.LacksDisk, InSystemTree: found.InSystemTree, Linked: found.Linked, Pods: c.affected(users, i),
 		}
-		if err := c.addPlacements(state, c.start.GetPaths()[i].GetPath(), placements); err != nil {
-			return err
+		for _, name := range namesOf(c.start.GetPaths()[i]) {
+			if err := c.addPlacements(state, name, placements); err != nil {
+				return err
+			}
 		}
 		res.States = append(res.States, state)
 	}
 
-	res.Empty = slices.DeleteFunc(slices.Clone(c.start.GetLacking()), hasData)
+	c.empty = slices.DeleteFunc(slices.Clone(c.start.GetLacking()), hasData)
+	res.Empty = c.empty
 	return c.stream.Send(res)
+}
+
+// namesOf returns a path, and the names that lead to it through links.
+func namesOf(saved *skeinv1.SavedHostPath) []string {
+	names := []string{saved.GetPath()}
+	for _, use := range saved.GetUses() {
+		if use.GetRealPath() == saved.GetPath() {
+			names = append(names, use.GetPath())
+		}
+	}
+	return names
 }
 
 // addPlacements completes the state of a path with what the node's projects have recorded about it.
@@ -240,11 +260,43 @@ func (c *call) switchPaths(ctx context.Context, req *skeinv1.PathSwitch) error {
 	}
 
 	for _, name := range c.start.GetLacking() {
-		c.Expect(path.Clean(name))
+		c.Expect(path.Clean(name), slices.Contains(c.empty, name) && c.isAboveStaged(name))
 	}
+	if err := c.include(); err != nil {
+		return c.failure(ctx, "", err)
+	}
+
 	res := &skeinv1.RestorePathsResponse{SetAside: map[string]string{}}
 	for _, r := range replaced {
 		res.SetAside[r.Name] = r.Aside
 	}
 	return c.stream.Send(res)
+}
+
+// isAboveStaged reports whether the restore has created entries in a directory.
+func (c *call) isAboveStaged(name string) bool {
+	dir, err := filepath.EvalSymlinks(name)
+	if err != nil {
+		return false
+	}
+	return slices.ContainsFunc(c.staged, func(i int) bool {
+		staged := c.session.States[i].Path
+		return staged != dir && inplace.Within(staged, dir)
+	})
+}
+
+// include keeps the paths of the backup in the backups of this node.
+func (c *call) include() error {
+	if c.Include == nil {
+		return nil
+	}
+
+	disks := map[string]string{}
+	for i, state := range c.session.States {
+		exists := state.HasFiles || slices.Contains(c.staged, i)
+		if exists && c.start.GetPaths()[i].GetLink() == nil {
+			disks[state.Path] = state.MountPoint
+		}
+	}
+	return c.Include(disks)
 }

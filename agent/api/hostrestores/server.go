@@ -29,8 +29,11 @@ type Server struct {
 	// These fields must be set before the first request.
 	Local    func() *state.Store // returns the node's own copy of the cluster's state
 	Restorer *hostrestore.Restorer
-	// Expect keeps containers from starting on a host path while that has no files.
-	Expect func(path string)
+	// Expect keeps containers from starting on a host path while that has no files. If isStandIn is set,
+	// the present contents of the path do not count.
+	Expect func(path string, isStandIn bool)
+	// Include keeps paths in backups as they grow. It takes their mount points by path, and may be nil.
+	Include func(disks map[string]string) error
 }
 
 // New returns a Server.

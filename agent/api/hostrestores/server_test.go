@@ -158,3 +158,18 @@ func TestHoldListsThePodsOfAllNamespaces(t *testing.T) {
 		t.Errorf("Pods (-want +got):\n%s", diff)
 	}
 }
+
+func TestRestoredPathStaysInBackups(t *testing.T) {
+	w := newWorld(t)
+	var included map[string]string
+	w.Server.HostRestores.Include = func(disks map[string]string) error {
+		included = disks
+		return nil
+	}
+
+	_, err := w.call(w.Dial(w.Server.SocketHandler(), ""), w.wholeRestore()...)
+	w.check(err)
+	if len(included) != 1 || included[w.root+"/data"] == "" {
+		t.Errorf("included = %v, want the path with its disk", included)
+	}
+}

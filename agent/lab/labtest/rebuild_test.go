@@ -169,6 +169,41 @@ func TestRebuildWaitsForAMissingPath(t *testing.T) {
 	c.sh(`skein exec app -- sh -c 'cat /data/wiki.db /media/a'`, "second\nphoto")
 }
 
+func TestRebuildKeepsADirectorySharedThroughALink(t *testing.T) {
+	c := startCheckoutLab(t, 1).inSubdirectory(`{name: wiki, services: {
+		app: {image: "shell:1", volumes: ["./media:/media"]},
+		admin: {image: "shell:1", profiles: [tools], volumes: ["./admin:/admin"]}}}`)
+	c.sh(`mkdir -p admin ../disk/media/films ../player; echo film >../disk/media/films/a; echo setting >admin/a; ln -s ../disk/media media
+		skein apply --in-place --node n1
+		cd ../player; echo '{name: player, services: {app: {image: "shell:1", volumes: ["../disk/media/films:/films"]}}}' >compose.yaml
+		skein apply --in-place --node n1`)
+	c.sh("skein backup create ../backups" + rebuildPassphrase)
+
+	const restore = "skein backup restore backups --passphrase-file pass"
+	parent := c.loseServer(1)
+	parent.sh("rm -r disk player; "+restore, "shop/media: create a link to ../disk/media")
+	parent.sh(`skein exec -n wiki app -- sh -c 'echo shared >>/media/films/a'; skein exec -n player app -- sh -c 'cat /films/a'`, "film\nshared")
+	parent.sh("cat shop/admin/a", "setting")
+	parent.sh(restore+" --replace; cat shop/media/films/a", "shop/media: already leads to ../disk/media", "film\n")
+	parent.sh(restore+" -n wiki --path ./media/films/a --to copy; cat copy", "film")
+}
+
+func TestRebuildRecoversANestedPath(t *testing.T) {
+	c := startCheckoutLab(t, 1).inSubdirectory(`{name: wiki, services: {app: {image: "shell:1", volumes: ["./data:/data", "./data/media:/media"]}}}`)
+	c.sh("mkdir -p data/media; echo first >data/wiki.db; echo photo >data/media/a; skein apply --in-place --node n1")
+	c.sh("skein backup create ../backups" + rebuildPassphrase)
+	c.sh("echo second >data/wiki.db; mv data/media ../unplugged; mkdir data/media")
+	c.exits(1, "skein backup create ../backups"+rebuildPassphrase, "incomplete")
+
+	parent := c.loseServer(1)
+	out := parent.exits(1, "skein backup restore backups --passphrase-file pass", "data/media (it had files", "no service that mounts it can start")
+	c.awaitStatus("media on node n1 had files")
+	c.sh("test ! -e data/media")
+
+	parent.paste(out, "--skip-existing")
+	c.sh(`skein exec app -- sh -c 'cat /data/wiki.db /media/a'`, "second\nphoto")
+}
+
 // slowWiki takes long to stop, so that a test can interrupt a restore while the node holds its path.
 const slowWiki = `{name: wiki, services: {app: {image: "shell:1", stop_signal: SIGWINCH, stop_grace_period: 8s, volumes: ["./data:/data"]}}}`
 

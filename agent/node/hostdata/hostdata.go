@@ -189,6 +189,29 @@ func (t *Tracker) Expect(path string, now time.Time) {
 	t.Observe(path, now)
 }
 
+// Reject records that the directory at a path lacks the path's files, although it has entries. A restore
+// creates such a directory for the paths below it. An empty directory is left to Expect.
+func (t *Tracker) Reject(path string, now time.Time) {
+	found, err := probe(path)
+	if err != nil || !found.hasData || !Tracks(path) {
+		return
+	}
+
+	t.update(path, func(r *record) {
+		if !r.Missing {
+			*r = record{Data: lostData}
+		}
+		r.vanish(found.id, now)
+	})
+}
+
+// LastDisk returns the mount point of the disk that last had the files of a path, or "".
+func (t *Tracker) LastDisk(path string) string {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return t.state.Paths[path].Disk
+}
+
 // Forget removes the records of the paths that match, because their files have been replaced on purpose.
 func (t *Tracker) Forget(match func(path string) bool) {
 	t.mu.Lock()

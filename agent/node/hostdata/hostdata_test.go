@@ -176,3 +176,22 @@ func TestExpectedPathConcernsTheMountsAboveIt(t *testing.T) {
 		}
 	}
 }
+
+func TestRejectedDirectoryHasVanishedDespiteItsEntries(t *testing.T) {
+	dir := t.TempDir()
+	if err := os.Mkdir(dir+"/config", 0o700); err != nil {
+		t.Fatal(err)
+	}
+	tracker := Open("", "boot", slog.New(slog.DiscardHandler))
+	now := time.Unix(1000, 0)
+
+	tracker.Reject(dir, now)
+	tracker.Expect(dir, now)
+	if !tracker.HasVanished(dir) {
+		t.Error("a container may start on the directory")
+	}
+	tracker.Accept(dir, now.Unix())
+	if tracker.HasVanished(dir) {
+		t.Error("the user cannot accept the directory")
+	}
+}

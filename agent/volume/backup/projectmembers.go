@@ -93,7 +93,7 @@ func (c *projectCapture) readPaths(ctx context.Context) error {
 		p := &hostPath{planned: planned, source: source}
 		c.paths = append(c.paths, p)
 
-		names := []string{planned.GetPath().GetPath(), planned.GetRealPath()}
+		names := hostfiles.Names(planned.GetPath())
 		capture, err := c.captureFor(planned, names)
 		if err != nil {
 			return err
@@ -237,9 +237,6 @@ func (c *projectCapture) writePath(p *hostPath) (*skeinv1.SavedHostPath, error) 
 	main := grouparchive.Member{Claim: "/" + clusterbackup.PathMember, Moment: c.at.UTC()}
 	about := archive.About{ID: formatID(c.at), Claim: main.Claim, Moment: main.Moment, Unfrozen: c.unfrozen}
 	err := grouparchive.WriteBlocks(c.w, grouparchive.Index{Main: main}, func(_ grouparchive.Member, w blocks.Writer) error {
-		if saved.GetFile() {
-			p.builder.Rename(filepath.Base(p.planned.GetRealPath()), filepath.Base(saved.GetPath()))
-		}
 		result, err := p.builder.Write(w, about, p.named(saved))
 		if err == nil {
 			saved.Bytes = result.Bytes

@@ -29,6 +29,12 @@ type place struct {
 
 const dirFlags = unix.O_RDONLY | unix.O_DIRECTORY | unix.O_NOFOLLOW | unix.O_CLOEXEC
 
+// The extended attributes with the POSIX ACLs of a directory.
+const (
+	accessACL  = "system.posix_acl_access"
+	defaultACL = "system.posix_acl_default"
+)
+
 // openDir opens an absolute path without symbolic links.
 func openDir(name string) (dir, error) {
 	fd, err := disk.Openat2(unix.AT_FDCWD, name, &unix.OpenHow{Flags: dirFlags, Resolve: unix.RESOLVE_NO_SYMLINKS})
@@ -152,6 +158,34 @@ func (d dir) setOwner(owner Directory) error {
 	return pathError("chmod", d.name, unix.Fchmod(d.fd, owner.Mode&0o7777))
 }
 
+// setACL removes the ACL if value is empty, because a new directory may have inherited one.
+func (d dir) setACL(name string, value []byte) error {
+	if len(value) > 0 {
+		return pathError("set the ACL of", d.name, unix.Fsetxattr(d.fd, name, value, 0))
+	}
+
+	err := unix.Fremovexattr(d.fd, name)
+	if errors.Is(err, unix.ENODATA) || errors.Is(err, unix.ENOTSUP) {
+		return nil
+	}
+	return pathError("remove the ACL of", d.name, err)
+}
+
+// setPermissions sets all that owner describes. It omits ACLs on a file system without them.
+func (d dir) setPermissions(owner Directory) error {
+	for name, value := range map[string][]byte{accessACL: owner.AccessACL, defaultACL: owner.DefaultACL} {
+		err := d.setACL(name, value)
+		isUnsupported := errors.Is(err, unix.ENOTSUP)
+		if err != nil && !isUnsupported {
+			return err
+		}
+		if isUnsupported && name == accessACL {
+			owner.Mode &^= 0o070 // these bits were the ACL's mask, and not the rights of the group
+		}
+	}
+	return d.setOwner(owner)
+}
+
 func (d dir) setTime(modified unix.Timespec) error {
 	return pathError("set the time of", d.name, unix.UtimesNanoAt(d.fd, ".", []unix.Timespec{modified, modified}, 0))
 }
@@ -179,7 +213,7 @@ func openOrCreate(name string, owners []Directory) (dir, error) {
 	if err != nil {
 		return dir{}, err
 	}
-	if err := d.setOwner(owner); err != nil {
+	if err := d.setPermissions(owner); err != nil {
 		d.close()
 		return dir{}, err
 	}

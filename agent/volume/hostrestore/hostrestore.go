@@ -38,10 +38,18 @@ type Path struct {
 	Parents []Directory
 	// Project is the directory of the path's project, or empty. See hostpaths.IsSystem.
 	Project string
+	// Inner is the path's name in its archive, if that is the archive of a directory above it. The archive
+	// then determines File. The caller must not stage that directory too.
+	Inner string
+	// Link is set if Name is a symbolic link. Such a path has no archive.
+	Link *Link
 }
 
 // A Directory has the owner and the permissions of a directory.
-type Directory struct{ UID, GID, Mode uint32 }
+type Directory struct {
+	UID, GID, Mode        uint32
+	AccessACL, DefaultACL []byte `json:",omitempty"` // the values of the extended attributes
+}
 
 // A Config holds the dependencies of a Restorer.
 type Config struct {
@@ -163,7 +171,7 @@ func (r *Restorer) CheckMount(name string) error {
 
 	mounted := resolveMount(name)
 	for _, h := range holds {
-		if inplace.Within(mounted, h.path) || isAbove(mounted, h.path) {
+		if inplace.Within(name, h.path) || inplace.Within(mounted, h.path) || isAbove(mounted, h.path) {
 			return errors.New(h.reason)
 		}
 	}

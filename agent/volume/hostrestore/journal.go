@@ -49,7 +49,10 @@ type entry struct {
 	Keep    [][]byte    `json:"keep,omitempty"` // relative to Path; bytes, because they need not be UTF-8
 	Parents []Directory `json:"parents,omitempty"`
 
-	err error // of the last attempt
+	inner  string // as in Path
+	link   *Link  // whose Target is valid at Path
+	linked bool   // the link is not needed
+	err    error  // of the last attempt
 }
 
 func (e *entry) isSwitching() bool { return e.Phase == clearing || e.Phase == placing }

@@ -1,9 +1,11 @@
 package hostrestore
 
 import (
+	"cmp"
 	"crypto/rand"
 	"errors"
 	"fmt"
+	"io/fs"
 	"path"
 	"strings"
 	"unicode/utf8"
@@ -21,38 +23,48 @@ func (r *Restorer) locate(p Path, untrusted []string) (*entry, error) {
 	if !path.IsAbs(p.Name) || path.Clean(p.Name) != p.Name {
 		return nil, fmt.Errorf("%.300q is not a clean, absolute path", p.Name)
 	}
+	if p.Link != nil {
+		return r.locateLink(p, untrusted)
+	}
+	if p.Inner != "" && !fs.ValidPath(p.Inner) {
+		return nil, fmt.Errorf("%.300q is not a name in an archive", p.Inner)
+	}
 	resolved, err := volume.ResolveHost(p.Name, untrusted)
 	if err != nil {
 		return nil, err
 	}
-	dataDir := resolveMount(r.cfg.DataDir)
-
-	project := "/"
-	if p.Project != "" {
-		project = p.Project
-	}
-	subject := p.Name
-	if resolved != p.Name {
-		subject += ", which leads to " + resolved + ","
-	}
-	switch {
-	case hostpaths.IsSystem(p.Name, project), hostpaths.IsSystem(resolved, project):
-		return nil, fmt.Errorf("%s belongs to the operating system", subject)
-	case inplace.Within(resolved, dataDir):
-		return nil, fmt.Errorf("%s is in skein's data directory", subject)
-	case !utf8.ValidString(resolved):
-		return nil, fmt.Errorf("%s leads to a path that is not UTF-8", p.Name)
+	if err := r.checkPlace(p.Name, resolved, p.Project); err != nil {
+		return nil, err
 	}
 
-	e := &entry{Name: p.Name, Path: resolved, File: p.File, Phase: staging, Exclude: p.Exclude}
+	e := &entry{Name: p.Name, Path: resolved, File: p.File, Phase: staging, Exclude: p.Exclude, inner: p.Inner}
 	if resolved == p.Name {
 		e.Parents = p.Parents
 	}
 	for _, skipped := range p.Skipped {
 		e.keep(skipped, p.Name)
 	}
-	e.keep(dataDir, resolved)
+	e.keep(resolveMount(r.cfg.DataDir), resolved)
 	return e, e.chooseWork()
+}
+
+// checkPlace returns an error if no restore may write to a name, which leads to resolved.
+func (r *Restorer) checkPlace(name, resolved, project string) error {
+	project = cmp.Or(project, "/")
+	subject := name
+	if resolved != name {
+		subject += ", which leads to " + resolved + ","
+	}
+
+	switch {
+	case hostpaths.IsSystem(name, project), hostpaths.IsSystem(resolved, project):
+		return fmt.Errorf("%s belongs to the operating system", subject)
+	case inplace.Within(resolved, resolveMount(r.cfg.DataDir)):
+		return fmt.Errorf("%s is in skein's data directory", subject)
+	case !utf8.ValidString(resolved):
+		return fmt.Errorf("%s leads to a path that is not UTF-8", name)
+	}
+	return nil
 }
 
 // keep leaves a file in place if it is below root, which is a name of the entry's path.

@@ -49,6 +49,8 @@ type State struct {
 	LacksDisk bool
 	// InSystemTree means that only the directory of its project keeps the path from being a system path.
 	InSystemTree bool
+	// Linked means that the path is a link, and needs no change.
+	Linked bool
 }
 
 // A Session restores some of the paths of a Request, which its methods take by index. It is not safe for
@@ -82,7 +84,7 @@ func (r *Restorer) Begin(ctx context.Context, req Request) (*Session, error) {
 func (s *Session) inspect(req Request) error {
 	untrusted := slices.Clone(req.Untrusted)
 	for _, p := range req.Paths {
-		if !p.ReadOnly {
+		if !p.ReadOnly && p.Link == nil {
 			untrusted = append(untrusted, p.Name)
 		}
 	}
@@ -95,8 +97,16 @@ func (s *Session) inspect(req Request) error {
 		s.entries = append(s.entries, e)
 	}
 
+	if err := s.mergeLinks(); err != nil {
+		return err
+	}
+
 	for i, e := range s.entries {
-		for _, other := range s.entries {
+		if e.linked {
+			s.States = append(s.States, State{Path: e.Path, Linked: true})
+			continue
+		}
+		for _, other := range s.separateEntries() {
 			e.keep(other.Path, e.Path)
 			if other != e && inplace.Within(other.Path, e.Path) {
 				e.keep(other.Work, e.Path)
@@ -114,6 +124,11 @@ func (s *Session) inspect(req Request) error {
 		})
 	}
 	return nil
+}
+
+// separateEntries returns the entries whose files are in no other archive.
+func (s *Session) separateEntries() []*entry {
+	return slices.DeleteFunc(slices.Clone(s.entries), func(e *entry) bool { return e.inner != "" })
 }
 
 func (e *entry) hasFiles() (bool, error) {
@@ -136,14 +151,20 @@ func (e *entry) hasFiles() (bool, error) {
 // the path would keep the old files.
 func (s *Session) Affects(index int, mount string, writable bool) bool {
 	mounted := resolveMount(mount)
-	restored := s.entries[index].Path
-	return inplace.Within(mounted, restored) || writable && isAbove(mounted, restored)
+	e := s.entries[index]
+	if e.link != nil {
+		return !e.linked && (inplace.Within(mount, e.Name) || inplace.Within(mounted, e.Path))
+	}
+	return inplace.Within(mounted, e.Path) || writable && isAbove(mounted, e.Path)
 }
 
 // Equal reports whether a path has exactly the files of an archive, in the sense of archive.Compare. It
 // stops reading at the first difference.
 func (s *Session) Equal(ctx context.Context, index int, r io.Reader) (bool, error) {
 	e := s.entries[index]
+	if e.link != nil {
+		return e.linked, nil
+	}
 	if s.r.journal.isInterrupted(e.Path) {
 		return false, nil
 	}
@@ -167,8 +188,9 @@ func (s *Session) Equal(ctx context.Context, index int, r io.Reader) (bool, erro
 	if err != nil {
 		return false, err
 	}
-	entries, equal, err := archive.Compare(ctx, r, live.dir.fd, func(name string) (string, bool) {
-		return path.Join(live.name, name), !k.covers(name)
+	entries, equal, err := archive.Compare(ctx, r, live.dir.fd, func(saved string) (string, bool) {
+		name, ok := e.nameOf(saved)
+		return path.Join(live.name, name), ok && !k.covers(name)
 	})
 	if err != nil || !equal {
 		return false, err
@@ -177,11 +199,14 @@ func (s *Session) Equal(ctx context.Context, index int, r io.Reader) (bool, erro
 	return present == entries, err
 }
 
-// Stage unpacks the archive of a path beside it.
+// Stage unpacks the archive of a path beside it. For a link, it does not read r.
 func (s *Session) Stage(ctx context.Context, index int, r io.Reader) (*archive.Result, error) {
 	e := s.entries[index]
 	if s.held || slices.Contains(s.r.journal.Entries, e) {
 		return nil, fmt.Errorf("%s cannot be staged again", e.Name)
+	}
+	if e.linked {
+		return &archive.Result{}, nil
 	}
 	if slices.ContainsFunc(s.staged, func(other *entry) bool { return other.Path == e.Path }) { // one is a link to the other
 		return archive.Check(ctx, r)
@@ -198,6 +223,20 @@ func (s *Session) Stage(ctx context.Context, index int, r io.Reader) (*archive.R
 	}
 	defer root.close()
 
+	result := &archive.Result{}
+	if e.link != nil {
+		err = e.stageLink(root)
+	} else {
+		result, err = s.unpack(ctx, e, root, r)
+	}
+	if err != nil {
+		return nil, err
+	}
+	s.staged = append(s.staged, e)
+	return result, nil
+}
+
+func (s *Session) unpack(ctx context.Context, e *entry, root dir, r io.Reader) (*archive.Result, error) {
 	var st unix.Statfs_t
 	if err := unix.Fstatfs(root.fd, &st); err != nil {
 		return nil, pathError("statfs", e.Work, err)
@@ -211,11 +250,15 @@ func (s *Session) Stage(ctx context.Context, index int, r io.Reader) (*archive.R
 		return nil, err
 	}
 
-	if err := s.prepareStaged(e, root); err != nil {
-		return nil, err
+	if e.inner != "" {
+		root, err = e.selectInner()
+		if err != nil {
+			return nil, err
+		}
+		defer root.close()
+		result.Files, result.Bytes, err = measure(root)
 	}
-	s.staged = append(s.staged, e)
-	return result, nil
+	return result, errors.Join(err, s.prepareStaged(e, root))
 }
 
 // createWork creates the work directory, and returns the directory in it for the archive.
@@ -232,10 +275,8 @@ func (e *entry) createWork() (dir, error) {
 	}
 	defer work.close()
 
-	// The staged files would inherit the ACL.
-	err = unix.Fremovexattr(work.fd, "system.posix_acl_default")
-	if err != nil && !errors.Is(err, unix.ENODATA) && !errors.Is(err, unix.ENOTSUP) {
-		return dir{}, pathError("remove the ACL of", e.Work, err)
+	if err := work.setACL(defaultACL, nil); err != nil { // the staged files would inherit it
+		return dir{}, err
 	}
 	return work.at(stagedName).mkdir()
 }
@@ -246,7 +287,7 @@ func (s *Session) prepareStaged(e *entry, root dir) error {
 		return nameOnlyFile(root)
 	}
 
-	for _, inner := range s.entries {
+	for _, inner := range s.separateEntries() {
 		if name, ok := below(inner.Path, e.Path); ok {
 			if err := vacate(root, name); err != nil {
 				return err
@@ -395,7 +436,7 @@ func (e *entry) prepareSwitch(replace bool, now time.Time) (err error) {
 	if e.HadFiles && !replace {
 		return fmt.Errorf("files were created at %s during the restore", e.Name)
 	}
-	if e.HadFiles {
+	if e.HadFiles && !isLink(e.Path) {
 		if err := hostmove.CheckUnused(e.Path, e.Name); err != nil {
 			return err
 		}
@@ -403,6 +444,11 @@ func (e *entry) prepareSwitch(replace bool, now time.Time) (err error) {
 
 	e.Aside = e.chooseAside(now)
 	return nil
+}
+
+func isLink(name string) bool {
+	_, err := os.Readlink(name)
+	return err == nil
 }
 
 // chooseAside returns an unused name for the path's files.

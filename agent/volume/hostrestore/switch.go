@@ -249,10 +249,15 @@ func (r *Restorer) place(e *entry) error {
 
 	r.journal.Restored[e.Path] = e.Source
 	r.cfg.Switched(func(name string) bool {
-		relative, ok := below(name, e.Name)
-		return name == e.Name || ok && !k.covers(relative)
+		return !isLink(e.Path) && (k.replaces(name, e.Name) || k.replaces(resolveMount(name), e.Path))
 	})
 	return nil
+}
+
+// replaces reports whether a switch gives a name new files. root is a name of the switched path.
+func (k *keeper) replaces(name, root string) bool {
+	relative, ok := below(name, root)
+	return name == root || ok && !k.covers(relative)
 }
 
 // put renames a staged file, or merges it with a directory that has stayed. A staged file that is missing

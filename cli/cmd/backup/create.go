@@ -112,6 +112,10 @@ func createClusterBackup(s *cmdutil.Session, c *cli.Context) error {
 	if err != nil {
 		return err
 	}
+	inc, err := keys.incremental(c.Context, cluster) // fails for a denied user, who must not mark the destination
+	if err != nil {
+		return err
+	}
 	if err := location.prepare(s, c); err != nil {
 		return err
 	}
@@ -135,7 +139,7 @@ func createClusterBackup(s *cmdutil.Session, c *cli.Context) error {
 			fmt.Fprintln(s.Stderr, textutil.Sanitize(reason))
 		}
 	}
-	record, contents, err := writeBackup(s, c, cluster, location, keys, opt)
+	record, contents, err := writeBackup(s, c, cluster, location, inc, opt)
 	bar.Clear()
 	if damaged := (*clusterbackup.DamagedError)(nil); errors.As(err, &damaged) {
 		return clierr.Failed("check the storage and try again", "%s did not store the data correctly: %s; no backup was created", location.name, damaged.Reason)

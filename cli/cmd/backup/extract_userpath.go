@@ -140,6 +140,7 @@ func findUserPath(contents *clusterbackup.Contents, projects map[string]*project
 	for _, namespace := range slices.Sorted(maps.Keys(projects)) {
 		p := projects[namespace]
 		name := p.spec().Resolve(written)
+		resolved := followLinks(contents, namespace, name)
 		found := foundPath{namespace: namespace, base: strings.TrimPrefix(path.Base(name), unknownDir)}
 
 		if v, converted := inplace.Containing(p.volumes(), name); converted {
@@ -148,9 +149,9 @@ func findUserPath(contents *clusterbackup.Contents, projects map[string]*project
 			}
 			found.claim = v.Claim
 			found.name = v.SubPath(name)
-		} else if part := innermostPart(contents, namespace, name); part != nil {
+		} else if part := innermostPart(contents, namespace, resolved); part != nil {
 			found.hostPart = part
-			found.name = inplace.Volume{Path: part.Path.Path, File: part.Path.File}.SubPath(name)
+			found.name = inplace.Volume{Path: part.Path.Path, File: part.Path.File}.SubPath(resolved)
 		} else {
 			continue
 		}
@@ -163,6 +164,25 @@ func findUserPath(contents *clusterbackup.Contents, projects map[string]*project
 		}
 	}
 	return matches
+}
+
+// followLinks returns where a path of a namespace led when the backup was created.
+func followLinks(contents *clusterbackup.Contents, namespace, name string) string {
+	var uses []clusterbackup.PathUse
+	for _, p := range contents.Paths() {
+		uses = append(uses, p.Uses...)
+	}
+	for _, p := range slices.Concat(contents.MissingPaths, contents.OmittedPaths) {
+		uses = append(uses, p.Uses...)
+	}
+
+	var innermost clusterbackup.PathUse
+	for _, use := range uses {
+		if use.Namespace == namespace && inplace.Within(name, use.Path) && len(use.Path) > len(innermost.Path) {
+			innermost = use
+		}
+	}
+	return innermost.Resolved() + strings.TrimPrefix(name, innermost.Path)
 }
 
 // innermostPart returns the host path of a namespace that has the files of a path, or nil. The result points
@@ -188,7 +208,7 @@ func (b *chosenBackup) noSuchUserPath(projects map[string]*projectFiles, written
 	for _, unsaved := range slices.Concat(b.Contents.MissingPaths, b.Contents.OmittedPaths) {
 		isRequested := func(use clusterbackup.PathUse) bool {
 			p := projects[use.Namespace]
-			return p != nil && inplace.Within(p.spec().Resolve(written), unsaved.Path)
+			return p != nil && inplace.Within(followLinks(&b.Contents, use.Namespace, p.spec().Resolve(written)), unsaved.Path)
 		}
 		if !slices.ContainsFunc(unsaved.Uses, isRequested) {
 			continue

@@ -35,6 +35,9 @@ func TestFindUserPath(t *testing.T) {
 		part("/srv/wiki/.env", true, "wiki"), part("/home/ana/photos", false, "wiki"),
 	}}
 
+	photos := contents.Parts[3].Path
+	photos.Uses = append(photos.Uses, clusterbackup.PathUse{Namespace: "wiki", Path: "/srv/wiki/album", RealPath: "/home/ana/photos/2026"})
+
 	for written, want := range map[string]string{
 		"./data/wiki.db":        "/srv/wiki/data:wiki.db",
 		"./data/":               "/srv/wiki/data:",
@@ -42,6 +45,7 @@ func TestFindUserPath(t *testing.T) {
 		"./data/media/logo.png": "/srv/wiki/data/media:logo.png",
 		".env":                  "/srv/wiki/.env:.env",
 		"~/photos/2026":         "/home/ana/photos:2026",
+		"./album/a.jpg":         "/home/ana/photos:2026/a.jpg",
 		"./app.conf":            "wiki/file-app-conf:app.conf",
 		"./db/base":             "blog/dir-db:base wiki/dir-db:base",
 		"../theme/style.css":    "blog/dir-theme:style.css",

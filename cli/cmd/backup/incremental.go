@@ -38,12 +38,7 @@ func (k *backupKeys) incremental(ctx context.Context, cluster *client.Cluster) (
 	return inc, err
 }
 
-func writeBackup(s *cmdutil.Session, c *cli.Context, cluster *client.Cluster, store clusterbackup.Store, keys *backupKeys, opt clusterbackup.Options) (*clusterbackup.Record, *clusterbackup.Contents, error) {
-	inc, err := keys.incremental(c.Context, cluster)
-	if err != nil {
-		return nil, nil, err
-	}
-
+func writeBackup(s *cmdutil.Session, c *cli.Context, cluster *client.Cluster, store clusterbackup.Store, inc *clusterbackup.Incremental, opt clusterbackup.Options) (*clusterbackup.Record, *clusterbackup.Contents, error) {
 	// The heap consists of buffers and block IDs, so frequent collections cost little.
 	const gcPercent = 20
 	previous := debug.SetGCPercent(gcPercent)

@@ -4,11 +4,11 @@ import (
 	"context"
 	"errors"
 	"io"
+	"strings"
 
 	"github.com/skein-dev/skein/cli/internal/client"
 	"github.com/skein-dev/skein/cli/internal/clierr"
 	"github.com/skein-dev/skein/cli/internal/upload"
-	"github.com/skein-dev/skein/internal/backup/clusterbackup"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 	"github.com/skein-dev/skein/proto/skein/v1/skeinv1connect"
 )
@@ -38,7 +38,7 @@ func (h *hostCall) open(ctx context.Context, cluster *client.Cluster, start *ske
 	start.Node = h.node
 	start.Lacking = h.lacking
 	for _, p := range h.paths {
-		start.Paths = append(start.Paths, savedPathMessage(p.SavedPath))
+		start.Paths = append(start.Paths, p.message())
 	}
 	res, err := h.request(&skeinv1.RestorePathsRequest{Start: start})
 	if err != nil {
@@ -54,13 +54,20 @@ func (h *hostCall) open(ctx context.Context, cluster *client.Cluster, start *ske
 	return res.GetEmpty(), nil
 }
 
-func savedPathMessage(p *clusterbackup.SavedPath) *skeinv1.SavedHostPath {
+func (p *hostPath) message() *skeinv1.SavedHostPath {
 	m := &skeinv1.SavedHostPath{Path: p.Path, File: p.File, MountPoint: p.MountPoint, Exclude: p.Exclude, Skipped: p.Skipped}
+	if l := p.link; l != nil {
+		m.Link = &skeinv1.HostLink{Target: l.Target, Rest: l.Rest, Uid: l.UID, Gid: l.GID}
+	}
+	if p.outer != nil {
+		m.Inner = strings.TrimPrefix(p.Path, p.outer.Path+"/")
+	}
+
 	for _, use := range p.Uses {
-		m.Uses = append(m.Uses, &skeinv1.HostPathUse{Namespace: use.Namespace, ReadOnly: use.ReadOnly, Source: use.Source})
+		m.Uses = append(m.Uses, &skeinv1.HostPathUse{Namespace: use.Namespace, Path: use.Path, RealPath: use.RealPath, ReadOnly: use.ReadOnly, Source: use.Source})
 	}
 	for _, d := range p.Parents {
-		m.Parents = append(m.Parents, &skeinv1.HostDirectory{Uid: d.UID, Gid: d.GID, Mode: d.Mode})
+		m.Parents = append(m.Parents, &skeinv1.HostDirectory{Uid: d.UID, Gid: d.GID, Mode: d.Mode, AccessAcl: d.AccessACL, DefaultAcl: d.DefaultACL})
 	}
 	return m
 }

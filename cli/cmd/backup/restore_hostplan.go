@@ -25,11 +25,9 @@ func (h *hostRestore) printPlan() {
 			h.printLine("host paths on node %s:", call.node)
 		}
 		for _, p := range call.paths {
-			name := p.Path
-			if resolved := p.state.GetRealPath(); resolved != name {
-				name += " (a link to " + resolved + ")"
+			if p.isListed() {
+				h.printLine("  %s: %s", p.describe(), p.describeAction())
 			}
-			h.printLine("  %s: %s", name, p.describeAction())
 		}
 	}
 
@@ -48,14 +46,53 @@ func (h *hostRestore) printLine(format string, args ...any) {
 	fmt.Fprintln(h.Stdout, textutil.Sanitize(fmt.Sprintf(format, args...)))
 }
 
+// isListed reports whether the plan has a line for a path. One link may serve several uses, and is listed
+// once.
+func (p *hostPath) isListed() bool {
+	if p.link == nil {
+		return p.action != pathCovered
+	}
+	if p.action != pathEqual {
+		return true
+	}
+
+	first := slices.IndexFunc(p.call.paths, func(other *hostPath) bool { return other.link != nil && other.Path == p.Path })
+	isChanged := func(other *hostPath) bool { return other.Path == p.Path && other.action != pathEqual }
+	return p.call.paths[first] == p && !slices.ContainsFunc(p.call.paths, isChanged)
+}
+
+func (p *hostPath) describe() string {
+	resolved := p.state.GetRealPath()
+	switch {
+	case p.link != nil:
+		return resolved
+	case resolved != p.Path:
+		return p.Path + " (a link to " + resolved + ")"
+	}
+	return p.Path
+}
+
 func (p *hostPath) describeAction() string {
 	text := "restore " + bytesize.BinaryWithUnit(p.Bytes)
+	equal := "already has the backup's files"
+	switch {
+	case p.outer != nil:
+		text = "restore from the backup of " + p.outer.Path
+	case p.link != nil && p.state.GetRealPath() != p.Path:
+		text = "create a link, because " + p.Path + " was a link to " + p.link.Target
+	case p.link != nil:
+		text = "create a link to " + p.link.Target
+	}
+	if p.link != nil {
+		equal = "already leads to " + p.link.Target
+	}
+
 	switch p.action {
 	case pathWrite:
 	case pathReplace:
 		text += ", and set the current files aside"
 	case pathEqual:
-		return "already has the backup's files"
+		return equal
 	case pathConverted:
 		return "skip, because its data is now in persistentvolumeclaim " + p.state.GetClaim()
 	default:
@@ -135,13 +172,15 @@ func (h *hostRestore) pathGapHint(c *cli.Context, p clusterbackup.UnsavedPath, w
 		return `put its files back, or see "skein status" for how to start without them`
 	case last == nil:
 		return "no other backup in " + h.backup.location.name + " is known to have it"
-	case !waits:
-		return "the last copy is in backup " + last.ID
 	}
 
-	flags := []string{"--from", last.ID, "-n", p.Uses[0].Namespace, "--skip-existing"}
+	use := slices.IndexFunc(p.Uses, func(use clusterbackup.PathUse) bool { return h.inScope([]clusterbackup.PathUse{use}) })
+	flags := []string{"--from", last.ID, "-n", p.Uses[use].Namespace, "--skip-existing"}
 	if next := h.plan.GetNodes()[p.Node]; next != "" {
 		flags = append(flags, "--node", p.Node+"="+next)
+	}
+	if !waits {
+		return "to restore the last copy unless the path has files, along with any objects of that backup that do not exist: " + h.restoreCommand(c, flags...)
 	}
 	return "to restore the last copy, along with any objects of that backup that do not exist: " + h.restoreCommand(c, flags...)
 }
@@ -160,7 +199,7 @@ func (b *chosenBackup) lastCopyOfPath(node, name string) *clusterbackup.Record {
 // --skip-existing, the user has requested that.
 func (h *hostRestore) convertedErrors(c *cli.Context) (errs []error) {
 	for _, p := range h.paths {
-		if p.action != pathConverted || h.start.GetSkipExisting() {
+		if p.action != pathConverted || p.link != nil || h.start.GetSkipExisting() {
 			continue
 		}
 

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"slices"
+	"strings"
 
 	"github.com/skein-dev/skein/cli/internal/clierr"
 	"github.com/skein-dev/skein/internal/backup/clusterbackup"
@@ -22,17 +23,23 @@ const (
 	pathRestored                    // an earlier restore of the backup has filled it
 	pathConverted                   // its services now use a claim
 	pathConflict                    // it has other files
+	pathCovered                     // the action of a path above it applies
 )
 
 // A hostPath is a path of the backup that is in scope.
 type hostPath struct {
 	*clusterbackup.SavedPath
 	part   clusterbackup.Part
+	link   *clusterbackup.Link // if set, the path has no part
+	outer  *hostPath           // if set, the path is in the part of that one
 	call   *hostCall
 	state  *skeinv1.HostPathState
 	action pathAction
 	staged *skeinv1.StagedHostPath
 }
+
+// hasOwnPart reports whether the backup has the path as a part.
+func (p *hostPath) hasOwnPart() bool { return p.link == nil && p.outer == nil }
 
 func (p *hostPath) isWritten() bool { return p.action == pathWrite || p.action == pathReplace }
 
@@ -94,12 +101,8 @@ func isStoredElsewhere(p clusterbackup.UnsavedPath) bool { return p.Undecided ||
 // mountsIn returns the parts of an unsaved path that services mount, or that are below their mounts.
 func mountsIn(p clusterbackup.UnsavedPath) (mounts []string) {
 	for _, use := range p.Uses {
-		switch {
-		case use.Source:
-		case inplace.Within(use.Path, p.Path):
-			mounts = append(mounts, use.Path)
-		default:
-			mounts = append(mounts, p.Path)
+		if !use.Source {
+			mounts = append(mounts, use.NameIn(p.Path))
 		}
 	}
 	return mounts
@@ -117,7 +120,11 @@ func (h *hostRestore) inspect(ctx context.Context) error {
 			h.paths = append(h.paths, &hostPath{SavedPath: part.Path, part: part, call: h.callFor(part.Path.Node)})
 		}
 	}
-	slices.SortFunc(h.paths, func(a, b *hostPath) int {
+	if h.start.GetSkipExisting() {
+		h.addInnerPaths()
+	}
+	h.addLinks()
+	slices.SortStableFunc(h.paths, func(a, b *hostPath) int {
 		return cmp.Or(cmp.Compare(a.call.node, b.call.node), cmp.Compare(a.Path, b.Path))
 	})
 	for _, p := range h.paths {
@@ -142,13 +149,14 @@ func (h *hostRestore) inspect(ctx context.Context) error {
 func (h *hostRestore) openCalls(ctx context.Context) error {
 	for _, call := range slices.Clone(h.calls) {
 		empty, err := call.open(ctx, h.cluster, &skeinv1.RestorePathsStart{BackupId: h.backup.Record.ID, Directories: h.plan.GetDirectories()})
-		if err != nil && len(call.paths) > 0 {
+		if err != nil && slices.ContainsFunc(call.paths, (*hostPath).hasOwnPart) {
 			return err
 		}
 		if err != nil { // the backup may lack the node's paths because it is lost
 			h.Warn([]string{"cannot check the host paths of node " + call.node + ": " + clierr.From(err).Message})
 			call.close()
 			h.calls = slices.DeleteFunc(h.calls, func(other *hostCall) bool { return other == call })
+			h.paths = slices.DeleteFunc(h.paths, func(p *hostPath) bool { return p.call == call })
 			empty = call.lacking
 		}
 		h.empty = append(h.empty, empty...)
@@ -160,6 +168,12 @@ func (h *hostRestore) decide(ctx context.Context, p *hostPath) error {
 	hasFiles := p.state.GetHasFiles()
 	replace := h.start.GetReplace()
 	switch {
+	case h.isCovered(p):
+		p.action = pathCovered
+		return nil
+	case p.state.GetLinked():
+		p.action = pathEqual
+		return nil
 	case p.state.GetClaim() != "":
 		p.action = pathConverted
 		return nil
@@ -180,7 +194,7 @@ func (h *hostRestore) decide(ctx context.Context, p *hostPath) error {
 	// A writer could change the files after the comparison, and they would then not match the restored claims.
 	mayChange := replace && slices.ContainsFunc(p.state.GetPods(), (*skeinv1.HostPathPod).GetWrites)
 	isUnused := !hasFiles && len(p.state.GetPods()) == 0
-	if mayChange || isUnused {
+	if mayChange || isUnused || p.link != nil {
 		return nil
 	}
 
@@ -215,6 +229,11 @@ func (h *hostRestore) written() []*hostPath {
 	return slices.DeleteFunc(slices.Clone(h.paths), func(p *hostPath) bool { return !p.isWritten() })
 }
 
+// writtenFiles returns the written paths that are not links.
+func (h *hostRestore) writtenFiles() []*hostPath {
+	return slices.DeleteFunc(h.written(), func(p *hostPath) bool { return p.link != nil })
+}
+
 func (h *hostRestore) transfer(ctx context.Context, p *hostPath, compare bool) (*skeinv1.RestorePathsResponse, error) {
 	action := "restoring"
 	if compare {
@@ -223,12 +242,16 @@ func (h *hostRestore) transfer(ctx context.Context, p *hostPath, compare bool) (
 	erase := h.showProgress(action)
 	defer erase()
 
+	t := &skeinv1.PathTransfer{Index: int32(slices.Index(p.call.paths, p)), Compare: compare}
+	if p.link != nil {
+		return p.call.transfer(t, strings.NewReader(""))
+	}
 	archive, err := h.backup.Read(ctx, p.part)
 	if err != nil {
 		return nil, err
 	}
 	defer archive.Close()
-	return p.call.transfer(&skeinv1.PathTransfer{Index: int32(slices.Index(p.call.paths, p)), Compare: compare}, archive)
+	return p.call.transfer(t, archive)
 }
 
 // stage writes each path's files beside it, and thereby verifies them.
@@ -258,6 +281,11 @@ func (h *hostRestore) hold() error {
 	}
 	for _, p := range h.written() {
 		h.start.Hosts.SwitchedPaths = append(h.start.Hosts.SwitchedPaths, p.Path)
+		for _, use := range p.Uses {
+			if use.RealPath != "" {
+				h.start.Hosts.SwitchedPaths = append(h.start.Hosts.SwitchedPaths, use.NameIn(p.Path))
+			}
+		}
 	}
 	return nil
 }
@@ -272,7 +300,7 @@ func (h *hostRestore) switchPaths() error {
 		h.printSetAside(call, res.GetSetAside())
 	}
 
-	for _, p := range h.written() {
+	for _, p := range h.writtenFiles() {
 		for _, namespace := range p.Namespaces() {
 			h.projects.addPath(namespace, p.staged.GetBytes())
 		}

@@ -1,6 +1,7 @@
 package clusterbackup
 
 import (
+	"cmp"
 	"slices"
 	"strings"
 	"time"
@@ -18,10 +19,10 @@ const StagingPrefix = ".skein-restore-"
 // member is PathMember. A directory's contents are under data/, and a single file is data/BASENAME.
 //
 // A path is on one file system. No two saved paths share a file, but one can be below another, whose
-// Skipped then lists it. If Path is or passes a symbolic link, the part has the files of its target.
+// Skipped then lists it.
 type SavedPath struct {
 	Node string `json:"node"`
-	Path string `json:"path"` // absolute and clean
+	Path string `json:"path"` // absolute, clean and without symbolic links
 	File bool   `json:"file,omitempty"`
 	// Bytes is the total size of the files, without holes.
 	Bytes int64 `json:"bytes"`
@@ -45,16 +46,46 @@ type Directory struct {
 	UID  uint32 `json:"uid"`
 	GID  uint32 `json:"gid"`
 	Mode uint32 `json:"mode"`
+	// AccessACL and DefaultACL are the values of the extended attributes with the POSIX ACLs.
+	AccessACL  []byte `json:"accessACL,omitempty"`
+	DefaultACL []byte `json:"defaultACL,omitempty"`
+}
+
+// A Link is a symbolic link through which a project reaches a path. No saved path contains it.
+type Link struct {
+	Path string `json:"path"` // absolute, and without other links
+	// Target is absolute, or relative to the link's directory. It passes no other link.
+	Target string `json:"target"`
+	// Rest has the elements of the project's path between this link and the next, or the end.
+	Rest    string      `json:"rest,omitempty"`
+	UID     uint32      `json:"uid"`
+	GID     uint32      `json:"gid"`
+	Parents []Directory `json:"parents,omitempty"` // as in SavedPath
 }
 
 // A PathUse is a reason to save a path: a project mounts it, or was read from it.
 type PathUse struct {
 	Namespace string `json:"namespace"`
-	// Path is absolute. It is the saved path, or is below or above it.
+	// Path is absolute. It leads to the saved path, or below or above it.
 	Path     string `json:"path"`
 	Name     string `json:"name"` // as the user would write Path in the Compose file, such as ./data
 	ReadOnly bool   `json:"readOnly,omitempty"`
 	Source   bool   `json:"source,omitempty"` // the project was read from the file, and does not mount it
+
+	// RealPath is where Path leads, if it passes Links.
+	RealPath string `json:"realPath,omitempty"`
+	Links    []Link `json:"links,omitempty"`
+}
+
+// Resolved returns Path without symbolic links.
+func (u *PathUse) Resolved() string { return cmp.Or(u.RealPath, u.Path) }
+
+// NameIn returns the project's name for the part of a saved path that it uses.
+func (u *PathUse) NameIn(saved string) string {
+	if rest, isBelow := strings.CutPrefix(saved, u.Resolved()+"/"); isBelow {
+		return u.Path + "/" + rest
+	}
+	return u.Path
 }
 
 // Namespaces returns the sorted namespaces that use the path.
@@ -117,8 +148,8 @@ func (r *Record) hashPaths(c *Contents) (saved, missing []string) {
 	for _, p := range c.Paths() {
 		saved = append(saved, r.HashPath(p.Node, p.Path))
 		for _, use := range p.Uses {
-			if strings.HasPrefix(use.Path, p.Path+"/") { // a later backup may lack only this one
-				saved = append(saved, r.HashPath(p.Node, use.Path))
+			if strings.HasPrefix(use.Resolved()+"/", p.Path+"/") { // a later backup may lack only this one, or its link
+				saved = append(saved, r.HashPath(p.Node, use.Resolved()), r.HashPath(p.Node, use.Path))
 			}
 		}
 	}
@@ -133,15 +164,26 @@ func (c *Contents) describesPaths() bool {
 	return !slices.ContainsFunc(c.Parts, func(p Part) bool { return (p.Kind == HostPath) != (p.Path != nil) })
 }
 
-func savedPathOf(m *skeinv1.SavedHostPath) *SavedPath {
-	var parents []Directory
-	for _, dir := range m.GetParents() {
-		parents = append(parents, Directory{UID: dir.GetUid(), GID: dir.GetGid(), Mode: dir.GetMode()})
+func directoriesOf(list []*skeinv1.HostDirectory) (dirs []Directory) {
+	for _, m := range list {
+		dirs = append(dirs, Directory{UID: m.GetUid(), GID: m.GetGid(), Mode: m.GetMode(), AccessACL: m.GetAccessAcl(), DefaultACL: m.GetDefaultAcl()})
 	}
+	return dirs
+}
 
+func linksOf(list []*skeinv1.HostLink) (links []Link) {
+	for _, m := range list {
+		links = append(links, Link{
+			Path: m.GetPath(), Target: m.GetTarget(), Rest: m.GetRest(), UID: m.GetUid(), GID: m.GetGid(), Parents: directoriesOf(m.GetParents()),
+		})
+	}
+	return links
+}
+
+func savedPathOf(m *skeinv1.SavedHostPath) *SavedPath {
 	return &SavedPath{
 		Node: m.GetNode(), Path: m.GetPath(), File: m.GetFile(), Bytes: m.GetBytes(), MountPoint: m.GetMountPoint(),
-		Parents: parents, Uses: usesOf(m.GetUses()), Exclude: m.GetExclude(), Skipped: m.GetSkipped(),
+		Parents: directoriesOf(m.GetParents()), Uses: usesOf(m.GetUses()), Exclude: m.GetExclude(), Skipped: m.GetSkipped(),
 	}
 }
 
@@ -162,7 +204,10 @@ func instantOf(m *skeinv1.ProjectInstant) Instant {
 
 func usesOf(list []*skeinv1.HostPathUse) (uses []PathUse) {
 	for _, m := range list {
-		uses = append(uses, PathUse{Namespace: m.GetNamespace(), Path: m.GetPath(), Name: m.GetName(), ReadOnly: m.GetReadOnly(), Source: m.GetSource()})
+		uses = append(uses, PathUse{
+			Namespace: m.GetNamespace(), Path: m.GetPath(), Name: m.GetName(), ReadOnly: m.GetReadOnly(), Source: m.GetSource(),
+			RealPath: m.GetRealPath(), Links: linksOf(m.GetLinks()),
+		})
 	}
 	return uses
 }

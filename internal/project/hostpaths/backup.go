@@ -10,11 +10,13 @@ const (
 	// AnnotationIncluded and AnnotationExcluded list the host paths whose mounts set x-skein.backup.
 	AnnotationIncluded = "compose.skein.dev/backup-included"
 	AnnotationExcluded = "compose.skein.dev/backup-excluded"
+	// AnnotationProfilePaths lists the host paths that the services with a profile mount in place.
+	AnnotationProfilePaths = "compose.skein.dev/profile-host-paths"
 )
 
 // NamespaceAnnotations lists the annotations of this package that the Compose converter sets on a Namespace.
 func NamespaceAnnotations() []string {
-	return []string{AnnotationRequired, AnnotationSources, AnnotationIncluded, AnnotationExcluded}
+	return []string{AnnotationRequired, AnnotationSources, AnnotationIncluded, AnnotationExcluded, AnnotationProfilePaths}
 }
 
 // UsualSources returns the files from which Compose reads a project by default. Backups look for them
@@ -29,6 +31,11 @@ func UsualSources() []string {
 // Sources returns the paths in the AnnotationSources of a Namespace.
 func Sources(annotations map[string]string) []string {
 	return parseList(annotations[AnnotationSources])
+}
+
+// ProfilePaths returns the paths in the AnnotationProfilePaths of a Namespace.
+func ProfilePaths(annotations map[string]string) []string {
+	return parseList(annotations[AnnotationProfilePaths])
 }
 
 // BackupChoice returns whether a project's Compose file includes a path in backups, or nil if it does not

@@ -23,16 +23,19 @@ const (
 
 // SavedHostPath describes a file or directory of a node that a backup has.
 type SavedHostPath struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Node          string                 `protobuf:"bytes,1,opt,name=node,proto3" json:"node,omitempty"`
-	Path          string                 `protobuf:"bytes,2,opt,name=path,proto3" json:"path,omitempty"`
-	File          bool                   `protobuf:"varint,3,opt,name=file,proto3" json:"file,omitempty"`
-	Bytes         int64                  `protobuf:"varint,4,opt,name=bytes,proto3" json:"bytes,omitempty"`
-	MountPoint    string                 `protobuf:"bytes,5,opt,name=mount_point,json=mountPoint,proto3" json:"mount_point,omitempty"`
-	Uses          []*HostPathUse         `protobuf:"bytes,6,rep,name=uses,proto3" json:"uses,omitempty"`
-	Exclude       []string               `protobuf:"bytes,7,rep,name=exclude,proto3" json:"exclude,omitempty"`
-	Skipped       [][]byte               `protobuf:"bytes,8,rep,name=skipped,proto3" json:"skipped,omitempty"`
-	Parents       []*HostDirectory       `protobuf:"bytes,9,rep,name=parents,proto3" json:"parents,omitempty"`
+	state      protoimpl.MessageState `protogen:"open.v1"`
+	Node       string                 `protobuf:"bytes,1,opt,name=node,proto3" json:"node,omitempty"`
+	Path       string                 `protobuf:"bytes,2,opt,name=path,proto3" json:"path,omitempty"`
+	File       bool                   `protobuf:"varint,3,opt,name=file,proto3" json:"file,omitempty"`
+	Bytes      int64                  `protobuf:"varint,4,opt,name=bytes,proto3" json:"bytes,omitempty"`
+	MountPoint string                 `protobuf:"bytes,5,opt,name=mount_point,json=mountPoint,proto3" json:"mount_point,omitempty"`
+	Uses       []*HostPathUse         `protobuf:"bytes,6,rep,name=uses,proto3" json:"uses,omitempty"`
+	Exclude    []string               `protobuf:"bytes,7,rep,name=exclude,proto3" json:"exclude,omitempty"`
+	Skipped    [][]byte               `protobuf:"bytes,8,rep,name=skipped,proto3" json:"skipped,omitempty"`
+	Parents    []*HostDirectory       `protobuf:"bytes,9,rep,name=parents,proto3" json:"parents,omitempty"`
+	// These fields are set only in a restore.
+	Link          *HostLink `protobuf:"bytes,10,opt,name=link,proto3" json:"link,omitempty"`   // restore this link, and no files
+	Inner         string    `protobuf:"bytes,11,opt,name=inner,proto3" json:"inner,omitempty"` // the name of path in its archive, if that is the archive of a directory above it
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -130,12 +133,28 @@ func (x *SavedHostPath) GetParents() []*HostDirectory {
 	return nil
 }
 
+func (x *SavedHostPath) GetLink() *HostLink {
+	if x != nil {
+		return x.Link
+	}
+	return nil
+}
+
+func (x *SavedHostPath) GetInner() string {
+	if x != nil {
+		return x.Inner
+	}
+	return ""
+}
+
 // HostDirectory has the owner and the permissions of a directory.
 type HostDirectory struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Uid           uint32                 `protobuf:"varint,1,opt,name=uid,proto3" json:"uid,omitempty"`
 	Gid           uint32                 `protobuf:"varint,2,opt,name=gid,proto3" json:"gid,omitempty"`
 	Mode          uint32                 `protobuf:"varint,3,opt,name=mode,proto3" json:"mode,omitempty"`
+	AccessAcl     []byte                 `protobuf:"bytes,4,opt,name=access_acl,json=accessAcl,proto3" json:"access_acl,omitempty"`
+	DefaultAcl    []byte                 `protobuf:"bytes,5,opt,name=default_acl,json=defaultAcl,proto3" json:"default_acl,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -191,6 +210,105 @@ func (x *HostDirectory) GetMode() uint32 {
 	return 0
 }
 
+func (x *HostDirectory) GetAccessAcl() []byte {
+	if x != nil {
+		return x.AccessAcl
+	}
+	return nil
+}
+
+func (x *HostDirectory) GetDefaultAcl() []byte {
+	if x != nil {
+		return x.DefaultAcl
+	}
+	return nil
+}
+
+// HostLink is a symbolic link through which a project reaches a path.
+type HostLink struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Path          string                 `protobuf:"bytes,1,opt,name=path,proto3" json:"path,omitempty"`
+	Target        string                 `protobuf:"bytes,2,opt,name=target,proto3" json:"target,omitempty"`
+	Rest          string                 `protobuf:"bytes,3,opt,name=rest,proto3" json:"rest,omitempty"`
+	Uid           uint32                 `protobuf:"varint,4,opt,name=uid,proto3" json:"uid,omitempty"`
+	Gid           uint32                 `protobuf:"varint,5,opt,name=gid,proto3" json:"gid,omitempty"`
+	Parents       []*HostDirectory       `protobuf:"bytes,6,rep,name=parents,proto3" json:"parents,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *HostLink) Reset() {
+	*x = HostLink{}
+	mi := &file_skein_v1_hostpath_proto_msgTypes[2]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *HostLink) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*HostLink) ProtoMessage() {}
+
+func (x *HostLink) ProtoReflect() protoreflect.Message {
+	mi := &file_skein_v1_hostpath_proto_msgTypes[2]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use HostLink.ProtoReflect.Descriptor instead.
+func (*HostLink) Descriptor() ([]byte, []int) {
+	return file_skein_v1_hostpath_proto_rawDescGZIP(), []int{2}
+}
+
+func (x *HostLink) GetPath() string {
+	if x != nil {
+		return x.Path
+	}
+	return ""
+}
+
+func (x *HostLink) GetTarget() string {
+	if x != nil {
+		return x.Target
+	}
+	return ""
+}
+
+func (x *HostLink) GetRest() string {
+	if x != nil {
+		return x.Rest
+	}
+	return ""
+}
+
+func (x *HostLink) GetUid() uint32 {
+	if x != nil {
+		return x.Uid
+	}
+	return 0
+}
+
+func (x *HostLink) GetGid() uint32 {
+	if x != nil {
+		return x.Gid
+	}
+	return 0
+}
+
+func (x *HostLink) GetParents() []*HostDirectory {
+	if x != nil {
+		return x.Parents
+	}
+	return nil
+}
+
 // HostPathUse is a reason to save a path.
 type HostPathUse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -199,13 +317,15 @@ type HostPathUse struct {
 	Name          string                 `protobuf:"bytes,3,opt,name=name,proto3" json:"name,omitempty"`
 	ReadOnly      bool                   `protobuf:"varint,4,opt,name=read_only,json=readOnly,proto3" json:"read_only,omitempty"`
 	Source        bool                   `protobuf:"varint,5,opt,name=source,proto3" json:"source,omitempty"`
+	RealPath      string                 `protobuf:"bytes,6,opt,name=real_path,json=realPath,proto3" json:"real_path,omitempty"`
+	Links         []*HostLink            `protobuf:"bytes,7,rep,name=links,proto3" json:"links,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *HostPathUse) Reset() {
 	*x = HostPathUse{}
-	mi := &file_skein_v1_hostpath_proto_msgTypes[2]
+	mi := &file_skein_v1_hostpath_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -217,7 +337,7 @@ func (x *HostPathUse) String() string {
 func (*HostPathUse) ProtoMessage() {}
 
 func (x *HostPathUse) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_hostpath_proto_msgTypes[2]
+	mi := &file_skein_v1_hostpath_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -230,7 +350,7 @@ func (x *HostPathUse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HostPathUse.ProtoReflect.Descriptor instead.
 func (*HostPathUse) Descriptor() ([]byte, []int) {
-	return file_skein_v1_hostpath_proto_rawDescGZIP(), []int{2}
+	return file_skein_v1_hostpath_proto_rawDescGZIP(), []int{3}
 }
 
 func (x *HostPathUse) GetNamespace() string {
@@ -268,6 +388,20 @@ func (x *HostPathUse) GetSource() bool {
 	return false
 }
 
+func (x *HostPathUse) GetRealPath() string {
+	if x != nil {
+		return x.RealPath
+	}
+	return ""
+}
+
+func (x *HostPathUse) GetLinks() []*HostLink {
+	if x != nil {
+		return x.Links
+	}
+	return nil
+}
+
 // UnsavedHostPath is a host path that a backup lacks.
 type UnsavedHostPath struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -284,7 +418,7 @@ type UnsavedHostPath struct {
 
 func (x *UnsavedHostPath) Reset() {
 	*x = UnsavedHostPath{}
-	mi := &file_skein_v1_hostpath_proto_msgTypes[3]
+	mi := &file_skein_v1_hostpath_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -296,7 +430,7 @@ func (x *UnsavedHostPath) String() string {
 func (*UnsavedHostPath) ProtoMessage() {}
 
 func (x *UnsavedHostPath) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_hostpath_proto_msgTypes[3]
+	mi := &file_skein_v1_hostpath_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -309,7 +443,7 @@ func (x *UnsavedHostPath) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UnsavedHostPath.ProtoReflect.Descriptor instead.
 func (*UnsavedHostPath) Descriptor() ([]byte, []int) {
-	return file_skein_v1_hostpath_proto_rawDescGZIP(), []int{3}
+	return file_skein_v1_hostpath_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *UnsavedHostPath) GetNode() string {
@@ -365,7 +499,7 @@ var File_skein_v1_hostpath_proto protoreflect.FileDescriptor
 
 const file_skein_v1_hostpath_proto_rawDesc = "" +
 	"\n" +
-	"\x17skein/v1/hostpath.proto\x12\bskein.v1\"\x94\x02\n" +
+	"\x17skein/v1/hostpath.proto\x12\bskein.v1\"\xd2\x02\n" +
 	"\rSavedHostPath\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\tR\x04node\x12\x12\n" +
 	"\x04path\x18\x02 \x01(\tR\x04path\x12\x12\n" +
@@ -376,17 +510,33 @@ const file_skein_v1_hostpath_proto_rawDesc = "" +
 	"\x04uses\x18\x06 \x03(\v2\x15.skein.v1.HostPathUseR\x04uses\x12\x18\n" +
 	"\aexclude\x18\a \x03(\tR\aexclude\x12\x18\n" +
 	"\askipped\x18\b \x03(\fR\askipped\x121\n" +
-	"\aparents\x18\t \x03(\v2\x17.skein.v1.HostDirectoryR\aparents\"G\n" +
+	"\aparents\x18\t \x03(\v2\x17.skein.v1.HostDirectoryR\aparents\x12&\n" +
+	"\x04link\x18\n" +
+	" \x01(\v2\x12.skein.v1.HostLinkR\x04link\x12\x14\n" +
+	"\x05inner\x18\v \x01(\tR\x05inner\"\x87\x01\n" +
 	"\rHostDirectory\x12\x10\n" +
 	"\x03uid\x18\x01 \x01(\rR\x03uid\x12\x10\n" +
 	"\x03gid\x18\x02 \x01(\rR\x03gid\x12\x12\n" +
-	"\x04mode\x18\x03 \x01(\rR\x04mode\"\x88\x01\n" +
+	"\x04mode\x18\x03 \x01(\rR\x04mode\x12\x1d\n" +
+	"\n" +
+	"access_acl\x18\x04 \x01(\fR\taccessAcl\x12\x1f\n" +
+	"\vdefault_acl\x18\x05 \x01(\fR\n" +
+	"defaultAcl\"\xa1\x01\n" +
+	"\bHostLink\x12\x12\n" +
+	"\x04path\x18\x01 \x01(\tR\x04path\x12\x16\n" +
+	"\x06target\x18\x02 \x01(\tR\x06target\x12\x12\n" +
+	"\x04rest\x18\x03 \x01(\tR\x04rest\x12\x10\n" +
+	"\x03uid\x18\x04 \x01(\rR\x03uid\x12\x10\n" +
+	"\x03gid\x18\x05 \x01(\rR\x03gid\x121\n" +
+	"\aparents\x18\x06 \x03(\v2\x17.skein.v1.HostDirectoryR\aparents\"\xcf\x01\n" +
 	"\vHostPathUse\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x12\n" +
 	"\x04path\x18\x02 \x01(\tR\x04path\x12\x12\n" +
 	"\x04name\x18\x03 \x01(\tR\x04name\x12\x1b\n" +
 	"\tread_only\x18\x04 \x01(\bR\breadOnly\x12\x16\n" +
-	"\x06source\x18\x05 \x01(\bR\x06source\"\xc8\x01\n" +
+	"\x06source\x18\x05 \x01(\bR\x06source\x12\x1b\n" +
+	"\treal_path\x18\x06 \x01(\tR\brealPath\x12(\n" +
+	"\x05links\x18\a \x03(\v2\x12.skein.v1.HostLinkR\x05links\"\xc8\x01\n" +
 	"\x0fUnsavedHostPath\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\tR\x04node\x12\x12\n" +
 	"\x04path\x18\x02 \x01(\tR\x04path\x12)\n" +
@@ -409,22 +559,26 @@ func file_skein_v1_hostpath_proto_rawDescGZIP() []byte {
 	return file_skein_v1_hostpath_proto_rawDescData
 }
 
-var file_skein_v1_hostpath_proto_msgTypes = make([]protoimpl.MessageInfo, 4)
+var file_skein_v1_hostpath_proto_msgTypes = make([]protoimpl.MessageInfo, 5)
 var file_skein_v1_hostpath_proto_goTypes = []any{
 	(*SavedHostPath)(nil),   // 0: skein.v1.SavedHostPath
 	(*HostDirectory)(nil),   // 1: skein.v1.HostDirectory
-	(*HostPathUse)(nil),     // 2: skein.v1.HostPathUse
-	(*UnsavedHostPath)(nil), // 3: skein.v1.UnsavedHostPath
+	(*HostLink)(nil),        // 2: skein.v1.HostLink
+	(*HostPathUse)(nil),     // 3: skein.v1.HostPathUse
+	(*UnsavedHostPath)(nil), // 4: skein.v1.UnsavedHostPath
 }
 var file_skein_v1_hostpath_proto_depIdxs = []int32{
-	2, // 0: skein.v1.SavedHostPath.uses:type_name -> skein.v1.HostPathUse
+	3, // 0: skein.v1.SavedHostPath.uses:type_name -> skein.v1.HostPathUse
 	1, // 1: skein.v1.SavedHostPath.parents:type_name -> skein.v1.HostDirectory
-	2, // 2: skein.v1.UnsavedHostPath.uses:type_name -> skein.v1.HostPathUse
-	3, // [3:3] is the sub-list for method output_type
-	3, // [3:3] is the sub-list for method input_type
-	3, // [3:3] is the sub-list for extension type_name
-	3, // [3:3] is the sub-list for extension extendee
-	0, // [0:3] is the sub-list for field type_name
+	2, // 2: skein.v1.SavedHostPath.link:type_name -> skein.v1.HostLink
+	1, // 3: skein.v1.HostLink.parents:type_name -> skein.v1.HostDirectory
+	2, // 4: skein.v1.HostPathUse.links:type_name -> skein.v1.HostLink
+	3, // 5: skein.v1.UnsavedHostPath.uses:type_name -> skein.v1.HostPathUse
+	6, // [6:6] is the sub-list for method output_type
+	6, // [6:6] is the sub-list for method input_type
+	6, // [6:6] is the sub-list for extension type_name
+	6, // [6:6] is the sub-list for extension extendee
+	0, // [0:6] is the sub-list for field type_name
 }
 
 func init() { file_skein_v1_hostpath_proto_init() }
@@ -438,7 +592,7 @@ func file_skein_v1_hostpath_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_skein_v1_hostpath_proto_rawDesc), len(file_skein_v1_hostpath_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   4,
+			NumMessages:   5,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -377,6 +377,7 @@ type HostPathState struct {
 	InSystemTree  bool                   `protobuf:"varint,6,opt,name=in_system_tree,json=inSystemTree,proto3" json:"in_system_tree,omitempty"` // it is below /etc or the like, as is the directory that the backup names for its project
 	Claim         string                 `protobuf:"bytes,7,opt,name=claim,proto3" json:"claim,omitempty"`                                      // NAMESPACE/NAME of the claim into which the path has been converted, if any
 	Pods          []*HostPathPod         `protobuf:"bytes,8,rep,name=pods,proto3" json:"pods,omitempty"`                                        // those that a switch would stop
+	Linked        bool                   `protobuf:"varint,9,opt,name=linked,proto3" json:"linked,omitempty"`                                   // the path is a link, and its name already leads to the target
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -465,6 +466,13 @@ func (x *HostPathState) GetPods() []*HostPathPod {
 		return x.Pods
 	}
 	return nil
+}
+
+func (x *HostPathState) GetLinked() bool {
+	if x != nil {
+		return x.Linked
+	}
+	return false
 }
 
 // HostPathPod is a Pod that uses a host path.
@@ -832,7 +840,7 @@ const file_skein_v1_hostrestore_proto_rawDesc = "" +
 	"\tset_aside\x18\x06 \x03(\v2,.skein.v1.RestorePathsResponse.SetAsideEntryR\bsetAside\x1a;\n" +
 	"\rSetAsideEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\x8c\x02\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xa4\x02\n" +
 	"\rHostPathState\x12\x1b\n" +
 	"\treal_path\x18\x01 \x01(\tR\brealPath\x12\x1f\n" +
 	"\vmount_point\x18\x02 \x01(\tR\n" +
@@ -843,7 +851,8 @@ const file_skein_v1_hostrestore_proto_rawDesc = "" +
 	"lacks_disk\x18\x05 \x01(\bR\tlacksDisk\x12$\n" +
 	"\x0ein_system_tree\x18\x06 \x01(\bR\finSystemTree\x12\x14\n" +
 	"\x05claim\x18\a \x01(\tR\x05claim\x12)\n" +
-	"\x04pods\x18\b \x03(\v2\x15.skein.v1.HostPathPodR\x04pods\"i\n" +
+	"\x04pods\x18\b \x03(\v2\x15.skein.v1.HostPathPodR\x04pods\x12\x16\n" +
+	"\x06linked\x18\t \x01(\bR\x06linked\"i\n" +
 	"\vHostPathPod\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x10\n" +

@@ -146,9 +146,10 @@ func (x *PlanPathsRequest) GetMeasure() bool {
 type RequestedPath struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Use           *HostPathUse           `protobuf:"bytes,1,opt,name=use,proto3" json:"use,omitempty"`
-	Directory     string                 `protobuf:"bytes,2,opt,name=directory,proto3" json:"directory,omitempty"`  // of the project, or "/"
-	Optional      bool                   `protobuf:"varint,3,opt,name=optional,proto3" json:"optional,omitempty"`   // the path need not exist
-	Chosen        *bool                  `protobuf:"varint,4,opt,name=chosen,proto3,oneof" json:"chosen,omitempty"` // whether to save it, if the project's Compose file states that
+	Directory     string                 `protobuf:"bytes,2,opt,name=directory,proto3" json:"directory,omitempty"`                   // of the project, or "/"
+	Optional      bool                   `protobuf:"varint,3,opt,name=optional,proto3" json:"optional,omitempty"`                    // the path need not exist
+	Chosen        *bool                  `protobuf:"varint,4,opt,name=chosen,proto3,oneof" json:"chosen,omitempty"`                  // whether to save it, if the project's Compose file states that
+	MustExist     bool                   `protobuf:"varint,5,opt,name=must_exist,json=mustExist,proto3" json:"must_exist,omitempty"` // the Compose file forbids creating the path
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -207,6 +208,13 @@ func (x *RequestedPath) GetOptional() bool {
 func (x *RequestedPath) GetChosen() bool {
 	if x != nil && x.Chosen != nil {
 		return *x.Chosen
+	}
+	return false
+}
+
+func (x *RequestedPath) GetMustExist() bool {
+	if x != nil {
+		return x.MustExist
 	}
 	return false
 }
@@ -274,7 +282,6 @@ func (x *PlanPathsResponse) GetOmitted() []*UnsavedHostPath {
 type PlannedHostPath struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Path          *SavedHostPath         `protobuf:"bytes,1,opt,name=path,proto3" json:"path,omitempty"`
-	RealPath      string                 `protobuf:"bytes,2,opt,name=real_path,json=realPath,proto3" json:"real_path,omitempty"` // without symbolic links
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -314,13 +321,6 @@ func (x *PlannedHostPath) GetPath() *SavedHostPath {
 		return x.Path
 	}
 	return nil
-}
-
-func (x *PlannedHostPath) GetRealPath() string {
-	if x != nil {
-		return x.RealPath
-	}
-	return ""
 }
 
 type CaptureProjectRequest struct {
@@ -555,20 +555,21 @@ const file_skein_v1_projectbackup_proto_rawDesc = "" +
 	"\x10PlanPathsRequest\x12-\n" +
 	"\x05paths\x18\x01 \x03(\v2\x17.skein.v1.RequestedPathR\x05paths\x12\x18\n" +
 	"\aexclude\x18\x02 \x03(\tR\aexclude\x12\x18\n" +
-	"\ameasure\x18\x03 \x01(\bR\ameasure\"\x9a\x01\n" +
+	"\ameasure\x18\x03 \x01(\bR\ameasure\"\xb9\x01\n" +
 	"\rRequestedPath\x12'\n" +
 	"\x03use\x18\x01 \x01(\v2\x15.skein.v1.HostPathUseR\x03use\x12\x1c\n" +
 	"\tdirectory\x18\x02 \x01(\tR\tdirectory\x12\x1a\n" +
 	"\boptional\x18\x03 \x01(\bR\boptional\x12\x1b\n" +
-	"\x06chosen\x18\x04 \x01(\bH\x00R\x06chosen\x88\x01\x01B\t\n" +
+	"\x06chosen\x18\x04 \x01(\bH\x00R\x06chosen\x88\x01\x01\x12\x1d\n" +
+	"\n" +
+	"must_exist\x18\x05 \x01(\bR\tmustExistB\t\n" +
 	"\a_chosen\"\xae\x01\n" +
 	"\x11PlanPathsResponse\x12/\n" +
 	"\x05paths\x18\x01 \x03(\v2\x19.skein.v1.PlannedHostPathR\x05paths\x123\n" +
 	"\amissing\x18\x02 \x03(\v2\x19.skein.v1.UnsavedHostPathR\amissing\x123\n" +
-	"\aomitted\x18\x03 \x03(\v2\x19.skein.v1.UnsavedHostPathR\aomitted\"[\n" +
+	"\aomitted\x18\x03 \x03(\v2\x19.skein.v1.UnsavedHostPathR\aomitted\">\n" +
 	"\x0fPlannedHostPath\x12+\n" +
-	"\x04path\x18\x01 \x01(\v2\x17.skein.v1.SavedHostPathR\x04path\x12\x1b\n" +
-	"\treal_path\x18\x02 \x01(\tR\brealPath\"\x8a\x01\n" +
+	"\x04path\x18\x01 \x01(\v2\x17.skein.v1.SavedHostPathR\x04path\"\x8a\x01\n" +
 	"\x15CaptureProjectRequest\x123\n" +
 	"\x05start\x18\x01 \x01(\v2\x1d.skein.v1.CaptureProjectStartR\x05start\x12<\n" +
 	"\x06blocks\x18\x02 \x01(\v2$.skein.v1.ArchiveVolumeBlocksRequestR\x06blocks\"\xc6\x02\n" +

@@ -19,7 +19,6 @@ import (
 	"github.com/skein-dev/skein/internal/project/hostpaths"
 	"github.com/skein-dev/skein/internal/project/inplace"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
-	"github.com/skein-dev/skein/runtime/volume"
 )
 
 // DefaultMaxUndecided is the size in bytes above which a path is saved only if the user includes it.
@@ -41,6 +40,8 @@ type Config struct {
 	Untrusted func() ([]string, error)
 	// Vanished returns a mounted path in a directory that had files and has vanished, or "".
 	Vanished func(dir string) string
+	// LastDisk returns the mount point of the disk on which containers last had the files of a path, or "".
+	LastDisk func(path string) string
 
 	MaxUndecided int64                             // defaults to DefaultMaxUndecided
 	Mounts       func() ([]*mountinfo.Info, error) // defaults to those of this process
@@ -63,19 +64,24 @@ func NewPlanner(cfg Config) *Planner {
 
 // A candidate is a path that projects use, or a file system below one.
 type candidate struct {
-	path, real string
-	uses       []*skeinv1.HostPathUse
-	directory  string // as in RequestedPath
+	path      string // without symbolic links, unless it could not be resolved
+	uses      []*skeinv1.HostPathUse
+	directory string // as in RequestedPath
 
-	required bool // a service mounts it, or a project needs it
-	included bool // a project includes it
-	excluded bool // a project excludes it
-	wanted   bool // a project does not exclude it
+	required  bool // a service mounts it, or a project needs it
+	mustExist bool // a project forbids creating it
+	included  bool // a project includes it
+	excluded  bool // a project excludes it
+	wanted    bool // a project does not exclude it
+
+	omission string // why it is left out under its mounted name
+	err      error  // why it could not be resolved
 }
 
 func (c *candidate) add(other *candidate) {
 	c.uses = append(c.uses, other.uses...)
 	c.required = c.required || other.required
+	c.mustExist = c.mustExist || other.mustExist
 	c.included = c.included || other.included
 	c.excluded = c.excluded || other.excluded
 	c.wanted = c.wanted || other.wanted
@@ -98,6 +104,7 @@ type plan struct {
 	*Planner
 	req       *skeinv1.PlanPathsRequest
 	out       *skeinv1.PlanPathsResponse
+	exclude   []string // the patterns of the request, for paths without symbolic links
 	patterns  exclude.List
 	mounts    mountTable
 	untrusted []string
@@ -118,8 +125,11 @@ func (p *Planner) Plan(ctx context.Context, req *skeinv1.PlanPathsRequest) (*ske
 		isExcluded := r.Chosen != nil && !r.GetChosen()
 		s.enqueue(&candidate{
 			path: r.GetUse().GetPath(), uses: []*skeinv1.HostPathUse{r.GetUse()}, directory: r.GetDirectory(),
-			required: !r.GetOptional(), included: r.GetChosen(), excluded: isExcluded, wanted: !isExcluded,
+			required: !r.GetOptional(), mustExist: r.GetMustExist(), included: r.GetChosen(), excluded: isExcluded, wanted: !isExcluded,
 		})
+	}
+	if err := s.resolvePending(); err != nil {
+		return nil, err
 	}
 	for len(s.pending) > 0 {
 		c := s.pending[0]
@@ -129,14 +139,23 @@ func (p *Planner) Plan(ctx context.Context, req *skeinv1.PlanPathsRequest) (*ske
 		}
 	}
 
+	s.skipLinks()
+
 	if err := ctx.Err(); err != nil {
 		return nil, err
 	}
-	return s.out, p.remember(s.out.GetPaths())
+	disks := map[string]string{}
+	for _, planned := range s.out.GetPaths() {
+		for _, name := range Names(planned.GetPath()) { // the link may vanish too
+			disks[name] = planned.GetPath().GetMountPoint()
+		}
+	}
+	return s.out, p.Include(disks)
 }
 
 func (s *plan) load() (err error) {
-	if s.patterns, err = exclude.Parse(s.req.GetExclude()); err != nil {
+	s.exclude = slices.Clone(s.req.GetExclude())
+	if s.patterns, err = exclude.Parse(s.exclude); err != nil {
 		return err
 	}
 	if s.mounts, err = s.cfg.Mounts(); err != nil {
@@ -161,26 +180,61 @@ func (s *plan) enqueue(c *candidate) {
 	s.pending = slices.Insert(s.pending, i, c)
 }
 
-// decide adds a candidate to the response, or returns why it cannot be read.
-func (s *plan) decide(ctx context.Context, c *candidate) (err error) {
-	// The first check accesses no file, because a network file system may hang.
-	if s.omitsUnread(c, c.path) {
-		return nil
-	}
-	c.real, err = volume.ResolveHost(c.path, s.untrusted)
-	if err != nil {
-		return err
-	}
-	if c.real != c.path && s.omitsUnread(c, c.real) {
-		return nil
+// resolvePending merges the candidates that lead to the same path.
+func (s *plan) resolvePending() (err error) {
+	named := s.pending
+	s.pending = nil
+	for _, c := range named {
+		// The first check accesses no file, because a network file system may hang.
+		var isLeftOut bool
+		c.omission, isLeftOut = s.omissionOf(c)
+		if s.mayResolve(c, isLeftOut) {
+			isMatched := s.patterns.Excludes(c.path)
+			c.err = s.resolve(c)
+			if isMatched { // the real path may not match
+				c.wanted = false
+			}
+		}
+		s.enqueue(c)
 	}
 
-	info, err := os.Lstat(c.real)
+	s.patterns, err = exclude.Parse(s.exclude)
+	return err
+}
+
+// mayResolve reports whether the links of a path matter, and can be read without the risk of hanging.
+func (s *plan) mayResolve(c *candidate, isLeftOut bool) bool {
+	if !isLeftOut {
+		return true
+	}
+	return !s.isReserved(c) && !isNetwork(s.mounts.containing(c.path))
+}
+
+// isReserved reports whether a restore must not write to a path, or create a link to it.
+func (s *plan) isReserved(c *candidate) bool {
+	return isKernelPath(c.path) || hostpaths.IsSystem(c.path, c.directory) || inplace.Within(c.path, s.dataDir)
+}
+
+// decide adds a candidate to the response, or returns why it cannot be read.
+func (s *plan) decide(ctx context.Context, c *candidate) error {
+	if reason, isLeftOut := s.omissionOf(c); isLeftOut {
+		s.omit(c, reason)
+		return nil
+	}
+	if c.err != nil {
+		return c.err
+	}
+
+	info, err := os.Lstat(c.path)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
 	if s.hasVanished(c, info) {
 		s.missVanished(c)
+		return nil
+	}
+	if info == nil && c.mustExist {
+		s.miss(c, "it does not exist", vanishedHint)
 		return nil
 	}
 	hasFiles := info != nil && (info.IsDir() || info.Mode().IsRegular())
@@ -198,32 +252,37 @@ func (s *plan) decide(ctx context.Context, c *candidate) (err error) {
 	return s.add(ctx, c, info)
 }
 
-// omitsUnread reports whether a candidate is left out, whatever its files. path is one of its names.
-func (s *plan) omitsUnread(c *candidate, path string) bool {
-	mount := s.mounts.containing(path)
+// omissionOf reports whether a candidate is left out, whatever its files. The reason is empty if the user
+// does not expect the path in a backup.
+func (s *plan) omissionOf(c *candidate) (reason string, isLeftOut bool) {
+	mount := s.mounts.containing(c.path)
 	switch {
-	case isKernelPath(path):
-	case hostpaths.IsSystem(path, c.directory):
-		s.omit(c, "it belongs to the operating system")
-	case inplace.Within(path, s.dataDir):
-		s.omit(c, "it is in skein's data directory")
+	case isKernelPath(c.path):
+		return "", true
+	case hostpaths.IsSystem(c.path, c.directory):
+		return "it belongs to the operating system", true
+	case inplace.Within(c.path, s.dataDir):
+		return "it is in skein's data directory", true
 	case !c.wanted:
-		s.omit(c, "the Compose file excludes it")
-	case s.patterns.Excludes(path):
-		s.omit(c, "it matches --exclude")
+		return cmp.Or(c.omission, "the Compose file excludes it"), true
+	case s.patterns.Excludes(c.path):
+		return "it matches --exclude", true
 	case isNetwork(mount) && !c.included:
-		s.omit(c, "it is on a network file system ("+mount.FSType+")")
-	default:
-		return false
+		return "it is on a network file system (" + mount.FSType + ")", true
 	}
-	return true
+	return "", false
 }
 
 // hasVanished reports whether the files of a path are missing, as if its disk is not mounted. info is nil
 // if the path does not exist.
 func (s *plan) hasVanished(c *candidate, info fs.FileInfo) bool {
-	if c.required && s.cfg.Vanished(c.path) == c.path {
-		return true
+	for _, name := range Names(&skeinv1.SavedHostPath{Path: c.path, Uses: c.uses}) {
+		// The user may have deleted the files of a service that is down.
+		disk := s.cfg.LastDisk(name)
+		isNeeded := c.required || disk != "" && !s.mounts.has(disk)
+		if isNeeded && s.cfg.Vanished(name) == name {
+			return true
+		}
 	}
 
 	disk, wasIncluded := s.record[c.path]
@@ -231,7 +290,7 @@ func (s *plan) hasVanished(c *candidate, info fs.FileInfo) bool {
 	if info == nil {
 		return lostDisk || wasIncluded && c.required
 	}
-	return lostDisk && info.IsDir() && isEmpty(c.real)
+	return lostDisk && info.IsDir() && isEmpty(c.path)
 }
 
 // covering returns the planned path that has the files of a candidate, or nil. A restore of a project
@@ -240,7 +299,7 @@ func (s *plan) covering(c *candidate) *skeinv1.SavedHostPath {
 	outer := s.containing(c)
 	isForeign := func(use *skeinv1.HostPathUse) bool {
 		return !slices.ContainsFunc(outer.GetUses(), func(other *skeinv1.HostPathUse) bool {
-			return other.GetNamespace() == use.GetNamespace() && other.GetPath() == outer.GetPath()
+			return other.GetNamespace() == use.GetNamespace() && resolvedPath(other) == outer.GetPath()
 		})
 	}
 	if slices.ContainsFunc(c.uses, isForeign) {
@@ -257,9 +316,8 @@ func (s *plan) containing(c *candidate) *skeinv1.SavedHostPath {
 	}
 
 	saved := outer.GetPath()
-	passesLink := c.real != outer.GetRealPath()+strings.TrimPrefix(c.path, saved.GetPath())
 	isSkipped := slices.ContainsFunc(saved.GetSkipped(), func(dir []byte) bool { return inplace.Within(c.path, string(dir)) })
-	if passesLink || isSkipped {
+	if isSkipped {
 		return nil
 	}
 	return saved
@@ -282,11 +340,11 @@ func (s *plan) add(ctx context.Context, c *candidate, info fs.FileInfo) error {
 		return err
 	}
 	saved := &skeinv1.SavedHostPath{
-		Node: s.cfg.Node, Path: c.path, File: !info.IsDir(), MountPoint: s.mounts.containing(c.real).Mountpoint,
-		Parents: parents, Uses: c.uses, Exclude: s.req.GetExclude(),
+		Node: s.cfg.Node, Path: c.path, File: !info.IsDir(), MountPoint: s.mounts.containing(c.path).Mountpoint,
+		Parents: parents, Uses: c.uses, Exclude: s.exclude,
 	}
-	planned := &skeinv1.PlannedHostPath{Path: saved, RealPath: c.real}
-	disks := s.skipBelow(planned)
+	planned := &skeinv1.PlannedHostPath{Path: saved}
+	disks := s.skipBelow(saved)
 
 	_, wasIncluded := s.record[c.path]
 	outer := s.containing(c)
@@ -305,9 +363,9 @@ func (s *plan) add(ctx context.Context, c *candidate, info fs.FileInfo) error {
 		return nil
 	}
 
-	s.skipInOuter(c)
+	s.skipInOuter(c.path)
 	for _, use := range outer.GetUses() {
-		if !use.GetReadOnly() && inplace.Within(c.path, use.GetPath()) { // it writes to the candidate too
+		if !use.GetReadOnly() && inplace.Within(c.path, resolvedPath(use)) { // it writes to the candidate too
 			saved.Uses = append(saved.Uses, use)
 		}
 	}
@@ -320,30 +378,27 @@ func (s *plan) add(ctx context.Context, c *candidate, info fs.FileInfo) error {
 
 // skipBelow lists what a planned directory leaves out. It returns the paths of the disks that are mounted
 // below it, or that were.
-func (s *plan) skipBelow(p *skeinv1.PlannedHostPath) (disks []string) {
-	saved := p.GetPath()
-	written := func(path string) string { return saved.GetPath() + strings.TrimPrefix(path, p.GetRealPath()) }
-
-	if isBelow(s.dataDir, p.GetRealPath()) {
-		skip(saved, written(s.dataDir))
+func (s *plan) skipBelow(saved *skeinv1.SavedHostPath) (disks []string) {
+	if isBelow(s.dataDir, saved.GetPath()) {
+		skip(saved, s.dataDir)
 	}
 	for _, c := range s.pending {
 		if !c.wanted && isBelow(c.path, saved.GetPath()) {
 			skip(saved, c.path)
 		}
 	}
-	for _, m := range s.mounts.below(p.GetRealPath()) {
+	for _, m := range s.mounts.below(saved.GetPath()) {
 		if inplace.Within(m.Mountpoint, s.dataDir) {
 			continue
 		}
-		skip(saved, written(m.Mountpoint))
+		skip(saved, m.Mountpoint)
 		if !isVirtual(m) {
-			disks = append(disks, written(m.Mountpoint))
+			disks = append(disks, m.Mountpoint)
 		}
 	}
 
 	for path, disk := range s.record {
-		isLostDisk := isBelow(disk, p.GetRealPath()) && written(disk) == path && !s.mounts.has(disk)
+		isLostDisk := isBelow(disk, saved.GetPath()) && disk == path && !s.mounts.has(disk)
 		if isLostDisk {
 			disks = append(disks, path)
 		}
@@ -351,20 +406,11 @@ func (s *plan) skipBelow(p *skeinv1.PlannedHostPath) (disks []string) {
 	return disks
 }
 
-// skipInOuter keeps the planned path above a candidate from saving its files, or the link to them.
-func (s *plan) skipInOuter(c *candidate) {
-	outer := s.outer(c.path)
-	if outer == nil {
-		return
+// skipInOuter keeps the planned path above a path from saving it.
+func (s *plan) skipInOuter(path string) {
+	if outer := s.outer(path); outer != nil {
+		skip(outer.GetPath(), path)
 	}
-
-	first := c.path
-	for dir := c.path; isBelow(dir, outer.GetPath().GetPath()); dir = filepath.Dir(dir) {
-		if _, err := os.Readlink(dir); err == nil {
-			first = dir
-		}
-	}
-	skip(outer.GetPath(), first)
 }
 
 func skip(saved *skeinv1.SavedHostPath, path string) {
@@ -378,11 +424,14 @@ func isBelow(path, dir string) bool { return path != dir && inplace.Within(path,
 func (s *plan) unsaved(c *candidate, reason, hint string) *skeinv1.UnsavedHostPath {
 	return &skeinv1.UnsavedHostPath{
 		Node: s.cfg.Node, Path: c.path, Uses: c.uses, Reason: strings.ToValidUTF8(reason, "?"), Hint: hint,
-		Network: isNetwork(s.mounts.containing(cmp.Or(c.real, c.path))),
+		Network: isNetwork(s.mounts.containing(c.path)),
 	}
 }
 
+// miss also keeps the path above from saving whatever has taken the candidate's place. A restore would
+// otherwise start services on that.
 func (s *plan) miss(c *candidate, reason, hint string) {
+	s.skipInOuter(c.path)
 	s.out.Missing = append(s.out.Missing, s.unsaved(c, reason, hint))
 }
 
@@ -396,9 +445,16 @@ func (s *plan) missVanished(c *candidate) {
 
 // omit does not list the files from which a project may have been read, because they may not exist.
 func (s *plan) omit(c *candidate, reason string) {
-	if !c.isOnlySource() {
-		s.out.Omitted = append(s.out.Omitted, s.unsaved(c, reason, ""))
+	if c.isOnlySource() || reason == "" {
+		return
 	}
+
+	if s.isReserved(c) {
+		for _, use := range c.uses {
+			use.Links = nil
+		}
+	}
+	s.out.Omitted = append(s.out.Omitted, s.unsaved(c, reason, ""))
 }
 
 func (s *plan) omitLarge(c *candidate) {

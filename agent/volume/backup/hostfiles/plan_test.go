@@ -22,6 +22,7 @@ type host struct {
 	root     string
 	mounts   map[string]string // file system types by mount point
 	vanished string
+	lastDisk string
 	exclude  []string
 	planner  *Planner
 }
@@ -33,6 +34,7 @@ func newHost(t *testing.T, files ...string) *host {
 		Node: "n1", DataDir: h.path("agent"), RecordFile: h.path("agent/included.json"), MaxUndecided: testLimit, Mounts: h.mountTable,
 		Untrusted: func() ([]string, error) { return []string{h.path("shop/data")}, nil },
 		Vanished:  func(string) string { return h.path(h.vanished) },
+		LastDisk:  func(string) string { return h.lastDisk },
 	})
 	for _, name := range append(files, "agent/key") {
 		h.write(name, 1)
@@ -63,17 +65,19 @@ func (h *host) mountTable() ([]*mountinfo.Info, error) {
 }
 
 // expect plans the given mounts. A prefix of + or - includes or excludes one, and ? marks a source file.
-// A suffix of @PROJECT names a project that reads the path.
-func (h *host) expect(mounts string, want ...string) {
+// ~ marks the path of a service that is down, and ! one that must exist. A suffix of @PROJECT names a project that reads the path.
+func (h *host) expect(mounts string, want ...string) *skeinv1.PlanPathsResponse {
 	h.Helper()
 	req := &skeinv1.PlanPathsRequest{Exclude: h.exclude}
 	for mount := range strings.FieldsSeq(mounts) {
-		name, project, readOnly := strings.Cut(strings.TrimLeft(mount, "+-?"), "@")
+		name, project, readOnly := strings.Cut(strings.TrimLeft(mount, "+-?~!"), "@")
 		if !filepath.IsAbs(name) {
 			name = h.path(name)
 		}
 		isSource := mount[0] == '?'
-		r := &skeinv1.RequestedPath{Use: &skeinv1.HostPathUse{Namespace: project, Path: name, ReadOnly: readOnly, Source: isSource}, Directory: "/", Optional: isSource}
+		r := &skeinv1.RequestedPath{Use: &skeinv1.HostPathUse{Namespace: project, Path: name, ReadOnly: readOnly, Source: isSource}, Directory: "/"}
+		r.Optional = isSource || mount[0] == '~'
+		r.MustExist = mount[0] == '!'
 		if mount[0] == '+' || mount[0] == '-' {
 			r.Chosen = new(mount[0] == '+')
 		}
@@ -102,6 +106,7 @@ func (h *host) expect(mounts string, want ...string) {
 	if diff := cmp.Diff(want, got); diff != "" {
 		h.Errorf("plan for %q (-want +got):\n%s", mounts, diff)
 	}
+	return plan
 }
 
 func TestSharedAndNestedPathsAreSavedOnce(t *testing.T) {
@@ -167,7 +172,7 @@ func TestDisksBelowAPathAreSavedSeparately(t *testing.T) {
 
 	h.mounts = nil
 	h.check(os.Remove(h.path("mnt/disk/a")))
-	h.expect("mnt", "save mnt for 1, without []", "miss mnt/disk: it had files, and has vanished")
+	h.expect("mnt", "save mnt for 1, without [mnt/disk]", "miss mnt/disk: it had files, and has vanished")
 }
 
 func TestVanishedPathIsMissing(t *testing.T) {
@@ -192,16 +197,89 @@ func TestLinks(t *testing.T) {
 	h.check(os.Symlink(h.path("private"), h.path("shop/data/in")))
 	h.check(os.Symlink("/etc", h.path("etc")))
 
-	h.expect("shop shop/db shop/data/in etc", "save shop for 1, without [shop/db]", "save shop/db for 1, without []",
+	h.expect("shop shop/db shop/data/in etc", "save disk/db for 1, without []", "save shop for 1, without [shop/data/in shop/db]",
 		"miss shop/data/in: the symbolic link shop/data/in leads out of shop/data, which containers can write to",
-		"omit etc: it belongs to the operating system")
+		"omit /etc: it belongs to the operating system")
+}
+
+// linksOf lists the links of uses as PATH>TARGET+REST.
+func (h *host) linksOf(uses []*skeinv1.HostPathUse) string {
+	var links []string
+	for _, use := range uses {
+		for _, l := range use.GetLinks() {
+			links = append(links, l.GetPath()+">"+l.GetTarget()+"+"+l.GetRest())
+		}
+	}
+	return strings.ReplaceAll(strings.Join(links, " "), h.root+"/", "")
+}
+
+func TestPathThatIsSharedThroughLinksIsSavedOnce(t *testing.T) {
+	h := newHost(t, "mnt/media/x/film", "srv/a/compose.yaml")
+	h.check(os.Symlink("../../mnt/media", h.path("srv/a/media")))
+	h.check(os.Symlink(h.path("srv"), h.path("stacks")))
+	h.check(os.Symlink("srv/a/media", h.path("chain")))
+
+	plan := h.expect("srv/a/media mnt/media@b", "save mnt/media for 2, without []")
+	saved := plan.GetPaths()[0].GetPath()
+	if got := h.linksOf(saved.GetUses()); got != "srv/a/media>../../mnt/media+" {
+		t.Errorf("links = %s", got)
+	}
+	if diff := cmp.Diff([]string{h.path("mnt/media"), h.path("srv/a/media")}, Names(saved)); diff != "" {
+		t.Errorf("names (-want +got):\n%s", diff)
+	}
+
+	h.expect("srv/a/media mnt/media/x@b", "save mnt/media for 1, without [mnt/media/x]", "save mnt/media/x for 2, without []")
+	h.expect("-srv/a/media mnt/media@b", "save mnt/media for 2, without []")
+
+	plan = h.expect("chain stacks/a/media/x", "save mnt/media for 2, without []")
+	want := "chain>mnt/media+ stacks>srv+a/media srv/a/media>../../mnt/media+x"
+	if got := h.linksOf(plan.GetPaths()[0].GetPath().GetUses()); got != want {
+		t.Errorf("links = %s, want %s", got, want)
+	}
+
+	plan = h.expect("-srv/a/media", "omit mnt/media: the Compose file excludes it")
+	if h.linksOf(plan.GetOmitted()[0].GetUses()) == "" {
+		t.Error("the link to an excluded path is lost")
+	}
+
+	h.check(os.Remove(h.path("srv/a/media")))
+	h.expect("srv/a/media", "miss srv/a/media: it had files, and has vanished")
+}
+
+func TestPatternsMatchTheMountedName(t *testing.T) {
+	h := newHost(t, "disk[1]/a")
+	h.write("disk[1]/cache/large", testLimit+1)
+	h.check(os.Symlink("disk[1]", h.path("data")))
+
+	h.exclude = []string{h.path("data/cache")}
+	h.expect("data", "save disk[1] for 1, without []")
+	h.exclude = []string{h.path("data")}
+	h.expect("data", "omit disk[1]: it matches --exclude")
+}
+
+func TestRestoredPathNeedsNoDecision(t *testing.T) {
+	h := newHost(t)
+	h.write("photos/many", testLimit+1)
+	h.check(h.planner.Include(map[string]string{h.path("photos"): "/"}))
+	h.expect("photos", "save photos for 1, without []")
+}
+
+func TestDiskIsMissedByTheFirstBackup(t *testing.T) {
+	h := newHost(t)
+	h.expect("!disk/required", "miss disk/required: it does not exist")
+
+	h.vanished = "disk/data"
+	h.lastDisk = "/"
+	h.expect("~disk/data")
+	h.lastDisk = h.path("disk")
+	h.expect("~disk/data", "miss disk/data: it had files, and has vanished")
 }
 
 func TestOpenRefusesALinkThatHasAppeared(t *testing.T) {
 	h := newHost(t, "private/key")
 	h.check(os.Symlink(h.path("private"), h.path("data")))
 
-	_, err := Open(&skeinv1.PlannedHostPath{Path: &skeinv1.SavedHostPath{Path: h.path("data"), MountPoint: "/"}, RealPath: h.path("data")})
+	_, err := Open(&skeinv1.PlannedHostPath{Path: &skeinv1.SavedHostPath{Path: h.path("data"), MountPoint: "/"}})
 	if err == nil {
 		t.Error("Open() followed the link")
 	}

@@ -10,7 +10,6 @@ import (
 	"path/filepath"
 
 	"github.com/skein-dev/skein/internal/storage/atomicfile"
-	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
 // A record has the mount point of each path that has been included. Such a path stays included as it
@@ -32,8 +31,8 @@ func readRecord(file string) (record, error) {
 	return r, nil
 }
 
-// remember adds the planned paths to the record.
-func (p *Planner) remember(paths []*skeinv1.PlannedHostPath) error {
+// Include records that paths are in backups. disks has the mount point of each.
+func (p *Planner) Include(disks map[string]string) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 
@@ -43,9 +42,7 @@ func (p *Planner) remember(paths []*skeinv1.PlannedHostPath) error {
 	}
 	r := record{}
 	maps.Copy(r, old)
-	for _, planned := range paths {
-		r[planned.GetPath().GetPath()] = planned.GetPath().GetMountPoint()
-	}
+	maps.Copy(r, disks)
 	if maps.Equal(r, old) {
 		return nil
 	}

@@ -20,6 +20,7 @@ import (
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 	"github.com/skein-dev/skein/runtime/disk"
 	"github.com/skein-dev/skein/runtime/volume/replication"
+	"github.com/skein-dev/skein/runtime/volume/xattr"
 )
 
 // A Source is a planned path that is open for reading. Its disk cannot be unmounted until it is closed.
@@ -35,11 +36,11 @@ func Open(p *skeinv1.PlannedHostPath) (*Source, error) {
 		return nil, err
 	}
 
-	dir := p.GetRealPath()
+	dir := p.GetPath().GetPath()
 	tree := &replication.Tree{Omit: f.omits, OmitDir: f.omitsDir}
 	if p.GetPath().GetFile() {
-		dir = filepath.Dir(p.GetRealPath())
-		tree = &replication.Tree{Only: filepath.Base(p.GetRealPath())}
+		dir = filepath.Dir(p.GetPath().GetPath())
+		tree = &replication.Tree{Only: filepath.Base(p.GetPath().GetPath())}
 	}
 
 	fd, err := disk.Openat2(unix.AT_FDCWD, dir, &unix.OpenHow{Flags: unix.O_PATH | unix.O_DIRECTORY | unix.O_CLOEXEC, Resolve: unix.RESOLVE_NO_SYMLINKS})
@@ -128,7 +129,7 @@ func measure(ctx context.Context, p *skeinv1.PlannedHostPath, limit int64) (int6
 
 	var size int64
 	linked := map[uint64]bool{}
-	err = filepath.WalkDir(p.GetRealPath(), func(name string, entry fs.DirEntry, err error) error {
+	err = filepath.WalkDir(p.GetPath().GetPath(), func(name string, entry fs.DirEntry, err error) error {
 		if errors.Is(err, fs.ErrNotExist) {
 			return nil
 		}
@@ -136,7 +137,7 @@ func measure(ctx context.Context, p *skeinv1.PlannedHostPath, limit int64) (int6
 			return errors.Join(err, ctx.Err())
 		}
 
-		path, isInside := strings.CutPrefix(name, p.GetRealPath()+"/")
+		path, isInside := strings.CutPrefix(name, p.GetPath().GetPath()+"/")
 		isOmitted := isInside && (f.omits(path) || entry.IsDir() && holdsBackups(name))
 		switch {
 		case isOmitted && entry.IsDir():
@@ -197,9 +198,23 @@ func parentsOf(path string) (parents []*skeinv1.HostDirectory, _ error) {
 		if err := unix.Stat(dir, &st); err != nil {
 			return nil, &fs.PathError{Op: "stat", Path: dir, Err: err}
 		}
-		parents = append(parents, &skeinv1.HostDirectory{Uid: st.Uid, Gid: st.Gid, Mode: st.Mode & 0o7777})
+		access, accessErr := readACL(dir, "system.posix_acl_access")
+		inherited, defaultErr := readACL(dir, "system.posix_acl_default")
+		if err := errors.Join(accessErr, defaultErr); err != nil {
+			return nil, err
+		}
+		parents = append(parents, &skeinv1.HostDirectory{Uid: st.Uid, Gid: st.Gid, Mode: st.Mode & 0o7777, AccessAcl: access, DefaultAcl: inherited})
 	}
 
 	slices.Reverse(parents)
 	return parents, nil
+}
+
+// readACL returns an empty value if a directory has no such ACL.
+func readACL(dir, name string) ([]byte, error) {
+	value, err := xattr.Get(dir, name)
+	if errors.Is(err, unix.ENODATA) || errors.Is(err, unix.ENOTSUP) {
+		return nil, nil
+	}
+	return []byte(value), err
 }
