@@ -165,6 +165,7 @@ func Open(cfg Config) (*Node, error) {
 		leaderships:     make(chan *leadership, 1),
 		failedTransfers: map[string]failedTransfer{},
 	}
+	gate.hold = n.holdDeparture
 	n.leader.changed = make(chan struct{})
 	n.writes = newDiskWatch(&n.cfg, n.stalled, n.recovered)
 	n.logs, err = newLogStore(cfg.Log, cfg.Snapshots, n.writes)

@@ -2,6 +2,7 @@ package consensus
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"sync"
@@ -61,6 +62,53 @@ func TestFailedReplacementResumesTransactions(t *testing.T) {
 		defer cancel()
 		_, err := n1.Commit(ctx, put("web", "body", 0))
 		check(t, err)
+	})
+}
+
+// Three of four voters remain, and each is needed for a quorum. If only the departing voter had the
+// change, it would neither start an election nor vote for the shorter logs of the others.
+func TestLeaderIsLostWhileOnlyTheDepartingVoterIsReachable(t *testing.T) {
+	changes := map[string]func(*Node, context.Context, string, uint64) error{
+		"demote": (*Node).Demote,
+		"remove": (*Node).Remove,
+	}
+	for name, change := range changes {
+		t.Run(name, func(t *testing.T) {
+			inBubble(t, func(t *testing.T, c *cluster) {
+				n1, _, _ := c.startThree()
+				c.start("n4", newDisk())
+				check(t, n1.AddVoter(t.Context(), "n4", 0))
+
+				n1.net.Disconnect("n2")
+				n1.net.Disconnect("n4")
+				time.Sleep(20 * time.Millisecond) // for the pipelines to close
+				result := make(chan error)
+				go func() { result <- change(n1.Node, t.Context(), "n3", 0) }()
+				time.Sleep(50 * time.Millisecond)
+				c.cut(n1)
+
+				if err := <-result; !errors.Is(err, ErrUncertain) {
+					t.Errorf("the change returned %v, want ErrUncertain", err)
+				}
+				c.commit(c.leader(n1), put("web", "body", 0))
+			})
+		})
+	}
+}
+
+// Raft sends a removed member its removal only once.
+func TestRemovedVoterLearnsOfItsRemoval(t *testing.T) {
+	inBubble(t, func(t *testing.T, c *cluster) {
+		n1, n2, n3 := c.startThree()
+
+		n2.disk.hang()
+		time.AfterFunc(50*time.Millisecond, n2.disk.heal)
+		check(t, n1.Remove(t.Context(), "n3", 0))
+
+		c.within(time.Second, "n3 has its removal", func() bool {
+			members, _, _ := n3.Members()
+			return slices.Equal(members, []Member{{Name: "n1", Voter: true}, {Name: "n2", Voter: true}})
+		})
 	})
 }
 

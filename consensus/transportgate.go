@@ -22,6 +22,8 @@ type preVoteTransport interface {
 type transportGate struct {
 	preVoteTransport
 	isolated atomic.Bool
+	// hold, if not nil, may delay or reject a request before it is sent.
+	hold func(to raft.ServerID, req *raft.AppendEntriesRequest) error
 
 	mu    sync.Mutex
 	peers map[raft.ServerID]peer
@@ -55,6 +57,15 @@ func (g *transportGate) check() error {
 	return nil
 }
 
+func (g *transportGate) checkAppend(to raft.ServerID, req *raft.AppendEntriesRequest) error {
+	if g.hold != nil {
+		if err := g.hold(to, req); err != nil {
+			return err
+		}
+	}
+	return g.check()
+}
+
 func (g *transportGate) peer(id raft.ServerID) (peer, bool) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -73,7 +84,7 @@ func (g *transportGate) Close() error {
 // AppendEntries records the follower's progress. Heartbeats use this method several times a second,
 // even while entries go through a pipeline, so the progress stays current.
 func (g *transportGate) AppendEntries(id raft.ServerID, target raft.ServerAddress, req *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) error {
-	if err := g.check(); err != nil {
+	if err := g.checkAppend(id, req); err != nil {
 		return err
 	}
 	g.mu.Lock()
@@ -125,7 +136,7 @@ func (g *transportGate) AppendEntriesPipeline(id raft.ServerID, target raft.Serv
 	if err != nil {
 		return nil, err
 	}
-	return gatedPipeline{p, g}, nil
+	return gatedPipeline{AppendPipeline: p, gate: g, to: id}, nil
 }
 
 func (g *transportGate) RequestVote(id raft.ServerID, target raft.ServerAddress, req *raft.RequestVoteRequest, resp *raft.RequestVoteResponse) error {
@@ -171,6 +182,7 @@ func (g *transportGate) SetHeartbeatHandler(handle func(raft.RPC)) {
 type gatedPipeline struct {
 	raft.AppendPipeline
 	gate *transportGate
+	to   raft.ServerID
 }
 
 // pipelineTimeout is how long an append may wait for room in its pipeline.
@@ -181,7 +193,7 @@ const pipelineTimeout = 3 * time.Second
 // pipeline at that point, and only reading a response frees room. That deadlock would stop
 // replication to the follower and prevent raft from shutting down.
 func (p gatedPipeline) AppendEntries(req *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) (raft.AppendFuture, error) {
-	if err := p.gate.check(); err != nil {
+	if err := p.gate.checkAppend(p.to, req); err != nil {
 		return nil, err
 	}
 	stuck := time.AfterFunc(pipelineTimeout, func() { _ = p.Close() }) // the blocked call returns the error

@@ -2,6 +2,7 @@ package agenttest
 
 import (
 	"context"
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -19,6 +20,9 @@ func inCluster(t *testing.T, size int, test func(c *Cluster)) {
 		c.Stop()
 		for _, p := range c.failed() {
 			t.Error(p)
+		}
+		if t.Failed() {
+			saveTrace(t, strings.ReplaceAll(t.Name(), "/", "-")+".trace", c.trace)
 		}
 	})
 }

@@ -11,13 +11,8 @@ import (
 func TestLeaderIsCutAtEachStepOfVoterChange(t *testing.T) {
 	t.Parallel()
 	var cuts []voterCut
-	stepsOf := map[departure]int{
-		losesPower: replacementSteps,
-		isLabeled:  replacementSteps,
-		isRemoved:  replacementSteps - 1, // it needs no demotion
-	}
-	for why, steps := range stepsOf {
-		for step := 1; step <= steps; step++ {
+	for _, why := range []departure{losesPower, isLabeled, isRemoved} {
+		for step := 1; step <= replacementSteps; step++ {
 			cuts = append(cuts,
 				voterCut{departure: why, step: step},
 				voterCut{departure: why, step: step, delay: 5 * time.Millisecond, lag: 10 * time.Millisecond},

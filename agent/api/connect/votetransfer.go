@@ -18,16 +18,8 @@ const (
 
 // canTransferVote reports whether the node is a voter that another node could replace.
 func (c *ClusterHandler) canTransferVote(node string) bool {
-	members, _, err := c.Cfg.Consensus.Members()
-	if err != nil || !c.NodeIsVoter(node) {
+	if !c.NodeIsVoter(node) {
 		return false
-	}
-
-	voters := 0
-	for _, m := range members {
-		if m.Voter {
-			voters++
-		}
 	}
 
 	eligible := 0
@@ -39,7 +31,18 @@ func (c *ClusterHandler) canTransferVote(node string) bool {
 			eligible++
 		}
 	}
-	return eligible >= voters
+	return eligible >= c.voterCount()
+}
+
+// voterCount includes a change that is not committed yet. It returns 0 if the members are unknown.
+func (c *ClusterHandler) voterCount() (voters int) {
+	members, _, _ := c.Cfg.Consensus.Members()
+	for _, m := range members {
+		if m.Voter {
+			voters++
+		}
+	}
+	return voters
 }
 
 // transferVote has a running voter replaced before it is removed. Its removal would otherwise leave
@@ -52,6 +55,7 @@ func (c *ClusterHandler) transferVote(ctx context.Context, node string) {
 		return
 	}
 
+	voters := c.voterCount()
 	_, err := c.editNode(ctx, c.Writer(ctx), node, func(n *corev1.Node) error {
 		metav1.SetMetaDataLabel(&n.ObjectMeta, object.LabelVoter, "never")
 		return nil
@@ -60,9 +64,13 @@ func (c *ClusterHandler) transferVote(ctx context.Context, node string) {
 		return
 	}
 
+	// The leader demotes the node once all voters know its successor. A removal before that could
+	// leave a voter that refuses to elect the successor.
+	awaitsDemotion := func() bool { return c.NodeIsVoter(node) && c.voterCount() > voters }
+
 	ctx, cancel := context.WithTimeout(ctx, voteTransferTimeout)
 	defer cancel()
-	for c.canTransferVote(node) {
+	for c.canTransferVote(node) || awaitsDemotion() {
 		select {
 		case <-time.After(voteTransferPoll):
 		case <-ctx.Done():
