@@ -15,6 +15,7 @@ import (
 	"connectrpc.com/connect/v2/connecthttp"
 	"golang.org/x/sync/errgroup"
 
+	"github.com/skein-dev/skein/agent/api/backend"
 	"github.com/skein-dev/skein/agent/object/storage"
 	"github.com/skein-dev/skein/internal/backup/backupsource"
 	"github.com/skein-dev/skein/internal/backup/blocks"
@@ -259,7 +260,10 @@ func (n *nodeCapture) explain(err error) error {
 		err = io.ErrUnexpectedEOF
 	}
 	if failure, ok := errors.AsType[*connect.Error](err); ok && failure.Code() == connect.CodeAborted {
-		return busyError{message: failure.Message()}
+		return newBusyError(failure.Message())
+	}
+	if errors.Is(err, backupsource.ErrBusy) {
+		return newBusyError(err.Error())
 	}
 	if n.name == n.Cfg.Name {
 		return err
@@ -267,12 +271,15 @@ func (n *nodeCapture) explain(err error) error {
 	return n.Unreachable(n.name, err)
 }
 
-// A busyError is a backupsource.ErrBusy that a node has reported.
-type busyError struct{ message string }
+// A busyError is a backupsource.ErrBusy that a node has reported. It wraps a backend.Error, so that the
+// user sees its message.
+type busyError struct{ error }
 
-func (e busyError) Error() string { return e.message }
+func newBusyError(message string) error {
+	return busyError{backend.Errorf(connect.CodeAborted, backend.ExitFailed, "", "%s", message)}
+}
 
-func (busyError) Unwrap() error { return backupsource.ErrBusy }
+func (e busyError) Unwrap() []error { return []error{e.error, backupsource.ErrBusy} }
 
 func (n *nodeCapture) send(m *captureRequest) error {
 	if err := n.stream.Send(m); err != nil && !errors.Is(err, io.EOF) { // Receive reports the cause of an EOF
