@@ -224,7 +224,7 @@ compose-smoke: compose-replay ## Run the Compose scenarios in cli/compose/compos
 # Each part is meant to take at most 45 minutes on two cores. TARGET.KofN is a slice of a target.
 BEFORE_RELEASE := lab-release lab-tutorial lab-hosts lab-drill vm-test-database
 NIGHTLY := $(BEFORE_RELEASE) lab-other.1of2 lab-other.2of2 lab-rollouts lab-mirror lab-snapshots lab-backups lab-damage lab-updates lab-rehearsals lab-year \
-	lab-move.1of2 lab-move.2of2 clients-test compose-test kube-test browser-test sim sim-releases sim-bugs test-long test-race soak-lab fuzz.1of2 fuzz.2of2 \
+	lab-move.1of2 lab-move.2of2 lab-rebuild clients-test compose-test kube-test browser-test sim sim-releases sim-bugs test-long test-race soak-lab fuzz.1of2 fuzz.2of2 \
 	package-test cli-builds deps-test arm64-test vm-test-service vm-test-mirror vm-test-nfs vm-test-lab vm-test-copy \
 	vm-test-runtime vm-test-freeze vm-test-crowded vagrant-validate vagrant-test
 PART ?= 1/1
@@ -417,6 +417,11 @@ MOVE_MB ?= 20
 lab-move: docker-hosts .cache/commit/1640d22f/skeind ## Move projects from a real Docker engine and back, with an interruption in each phase; RUN selects tests
 	bash agent/lab/hosts/packages.sh bin/test-packages 1640d22f
 	TAGS=lab,hosts VERBOSE=1 JOBS=$${JOBS:-2} SKIP='^TestMove(dTag|FromDockerHost)$$' $(LAB_TEST) '^TestMove$(RUN)' -move-mb $(MOVE_MB)
+
+.PHONY: lab-rebuild
+lab-rebuild: docker-hosts $(SEAWEEDFS)/bin/weed ## Rebuild a moved server from a disk, SFTP and S3, and restore 30 backups of databases under load
+	PATH=$$PATH:$(SEAWEEDFS)/bin TAGS=lab,hosts VERBOSE=1 JOBS=1 \
+		$(LAB_TEST) '^Test(RebuildOfAMovedServer|BackupsOfDatabasesInHostDirectories)$$' -host-backups 30
 
 CLIENTS := $(CACHE)/clients
 $(CLIENTS)/bin/traefik:

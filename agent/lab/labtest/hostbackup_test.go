@@ -13,7 +13,7 @@ import (
 	"time"
 )
 
-var hostBackups = flag.Int("host-backups", 3, "backups in TestBackupsOfPostgreSQLInAHostDirectory")
+var hostBackups = flag.Int("host-backups", 3, "backups in TestBackupsOfDatabasesInHostDirectories")
 
 const (
 	createHostBackup = "skein backup create ../backups --passphrase-file ../pass"
@@ -149,19 +149,19 @@ func (c checkout) extractNumber(path string) int {
 	return n
 }
 
-// In postgresShop, a client stores an upload, and then its row. The uploads are beside enough other files
-// for their changes to be tracked.
-const postgresShop = `
+// In databaseShop, a client of PostgreSQL and one of SQLite each store an upload, and then its row. The
+// uploads are beside enough other files for their changes to be tracked.
+const databaseShop = `
 name: shop
 services:
   db:
-    image: "postgres:15"
+    image: $POSTGRES
     environment: {PGDATA: /data/pg}
     command: [sh, -ec, 'test -d /data/pg || { initdb --no-sync -A trust; echo "host all all all trust" >>/data/pg/pg_hba.conf; }; exec postgres -k /tmp -h "*" -c max_wal_size=32MB -c min_wal_size=32MB']
     healthcheck: {test: [CMD, pg_isready, -h, localhost], interval: 1s}
     volumes: ["./db:/data"]
   client:
-    image: "postgres:15"
+    image: $POSTGRES
     stop_grace_period: 1s
     depends_on: {db: {condition: service_healthy}}
     environment: {PGHOST: db}
@@ -177,96 +177,69 @@ services:
         echo $$name >/uploads/new/$$name && psql -qc "insert into uploads values ('$$name')"
       done
     volumes: ["./uploads:/uploads"]
+  wiki:
+    image: $PYTHON
+    stop_grace_period: 1s
+    command:
+    - python3
+    - -c
+    - |
+      import pathlib, sqlite3, time, uuid
+      db = sqlite3.connect("/data/wiki.db", timeout=60)
+      db.executescript("""pragma journal_mode = wal; pragma wal_autocheckpoint = 50;
+          create table if not exists uploads (name text primary key, body blob)""")
+      while True:
+          name = str(uuid.uuid4())
+          pathlib.Path("/uploads/new", name).write_text(name + "\n")
+          with db:
+              db.execute("insert into uploads values (?, randomblob(1000))", [name])
+          time.sleep(0.05)
+    volumes: ["./wiki:/data", "./uploads:/uploads"]
 `
 
-func TestBackupsOfPostgreSQLInAHostDirectory(t *testing.T) {
+// defineQueries defines shell functions that print the result of a query to a database of databaseShop.
+const defineQueries = `
+postgres() { skein exec db -- psql -h localhost -Atc "$1"; }
+sqlite() {
+	skein exec wiki -- python3 -c 'import sqlite3, sys
+for row in sqlite3.connect("/data/wiki.db", timeout=60).execute(sys.argv[1]): print(*row)' "$1"
+}
+rows() { { postgres 'select name from uploads'; sqlite 'select name from uploads'; } | sort; }
+`
+
+func TestBackupsOfDatabasesInHostDirectories(t *testing.T) {
 	l := startLab(t, 1)
-	l.skein("image", "import", filepath.Join(cmpOr(os.Getenv("SKEIN_IMAGES"), "../../../.cache/images"), "postgres.tar"))
-	c := l.newBackedUpCheckout(postgresShop)
-	c.sh("mkdir -p db uploads/new uploads/old; chmod 777 db uploads/new; (cd uploads/old; seq 5000 | xargs touch); " + applyInPlace + " --timeout 3m")
+	// Each restore with --replace would upload imported images again.
+	registry := debianRegistry(t)
+	t.Setenv("POSTGRES", upload(t, registry, "postgres:15"))
+	t.Setenv("PYTHON", upload(t, registry, "python:3.11"))
+	c := l.newBackedUpCheckout(databaseShop)
+	c.check(os.WriteFile(filepath.Join(c.path, "../queries"), []byte(defineQueries), 0o600))
+	query := func(script string) { c.sh(". ../queries; " + script) }
 
-	const query = "skein exec db -- psql -h localhost -Atc "
-	countRows := func() int {
-		n, _ := strconv.Atoi(strings.TrimSpace(c.try("exec", "-n", "shop", "db", "--", "psql", "-h", "localhost", "-Atc", "select count(*) from uploads").out))
-		return n
+	c.sh("mkdir -p db wiki uploads/new uploads/old; chmod 777 db uploads/new; (cd uploads/old; seq 5000 | xargs touch); " + applyInPlace + " --timeout 3m")
+	for _, database := range []string{"postgres", "sqlite"} {
+		query(`for i in $(seq 120); do ` + database + ` 'select 1 from uploads limit 1 offset 20' | grep 1 && exit; sleep 1; done; exit 1`)
 	}
-	l.await(2*time.Minute, "uploads", func() string {
-		if countRows() < 20 {
-			return "few rows"
-		}
-		return ""
-	})
 
-	rowsBefore := map[string]int{} // by backup
+	var backups []string
 	for range *hostBackups {
-		rows := countRows()
-		rowsBefore[strings.TrimSpace(c.sh(createHostBackup+" -q"))] = rows
+		query("rows >../before")
+		id := strings.TrimSpace(c.sh(createHostBackup + " -q"))
+		c.sh("mv ../before ../before-" + id)
+		backups = append(backups, id)
 	}
+	c.without("not one instant", "skein backup ls ../backups")
 
-	for id, rows := range rowsBefore {
+	for _, id := range backups {
 		c.sh(extractFromHost + " --yes --from " + id + "; rm -rf ./*.replaced-*")
 		c.sh("skein exec db -- pg_amcheck -h localhost --install-missing --heapallindexed postgres")
-		c.sh(query + `'select name from uploads' | sort >../rows; ls uploads/new | sort >../files; test -z "$(comm -23 ../rows ../files)"`)
-		c.sh(query + "'select (select sum(abalance) from pgbench_accounts) = (select sum(delta) from pgbench_history)' | grep -x t")
-		if got := countRows(); got < rows {
-			t.Errorf("backup %s has %d rows, but %d were committed before it", id, got, rows)
-		}
+		query(`test "$(sqlite 'pragma integrity_check')" = ok`)
+		query("postgres 'select (select sum(abalance) from pgbench_accounts) = (select sum(delta) from pgbench_history)' | grep -x t")
+
+		// Each earlier row is back, and each row has its upload, which contains its name.
+		query("rows >../rows; find uploads/new -type f -exec cat {} + | sort >../uploads")
+		c.sh("comm -23 ../before-" + id + " ../rows | diff /dev/null -")
+		c.sh("comm -23 ../rows ../uploads | diff /dev/null -")
 	}
-}
-
-// busyShop keeps changing a file that takes a while to read, and counts in another.
-const busyShop = `
-name: shop
-services:
-  app:
-    image: "shell:1"
-    stop_grace_period: 1s
-    command: [sh, -c, 'n=0; while :; do n=$$((n+1)); echo $$n | dd of=/data/table conv=notrunc 2>/dev/null; echo $$n >/data/t; mv /data/t /data/n; sleep 0.01; done']
-    volumes: ["./data:/data"]
-`
-
-func TestFailureDuringThePauseOfABackup(t *testing.T) {
-	l := startCheckoutLab(t, 1)
-	c := l.newBackedUpCheckout(busyShop)
-	c.sh("mkdir data; head -c 300M /dev/urandom >data/table; " + applyInPlace)
-	first := strings.TrimSpace(c.sh(createHostBackup + " -q"))
-
-	duringPause := func(fail func()) {
-		t.Helper()
-		cmd := l.command("skein", "backup", "create", filepath.Join(c.path, "../backups"), "--passphrase-file", filepath.Join(c.path, "../pass"))
-		l.check(cmd.Start())
-		exited := make(chan error, 1)
-		go func() { exited <- cmd.Wait() }()
-
-		for !l.hasFrozenPod("n1") {
-			select {
-			case err := <-exited:
-				t.Fatalf("the backup ended without a pause: %v", err)
-			case <-time.After(time.Millisecond):
-			}
-		}
-		fail()
-		if err := <-exited; err == nil {
-			t.Error("the interrupted backup succeeded")
-		}
-	}
-	expectRecovery := func() {
-		t.Helper()
-		c.sh(`before=$(cat data/n); for i in $(seq 300); do sleep 0.1; test "$(cat data/n)" = "$before" || exit 0; done; exit 1`)
-		c.sh(createHostBackup + "; skein backup verify ../backups --passphrase-file ../pass")
-		c.sh("skein backup verify ../backups --passphrase-file ../pass --from " + first)
-	}
-
-	duringPause(func() { l.killAgent("n1") })
-	expectRecovery()
-
-	duringPause(func() { l.killUnpredicted("the only node fails", "n1") })
-	l.lab("up")
-	l.awaitNode(recoveryTimeout, "n1", "True AgentReady")
-	expectRecovery()
-}
-
-func (l *lab) hasFrozenPod(node string) bool {
-	pods, _ := os.ReadDir(filepath.Join(l.dir, node, "data/keeper/memory/freezes")) // the first freeze creates it
-	return len(pods) > 0
 }

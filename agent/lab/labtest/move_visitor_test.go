@@ -16,7 +16,7 @@ import (
 const ownerCookie = "session=owner"
 
 // stackPorts has the port on which each project in agent/lab/hosts/docker/stacks is reached.
-var stackPorts = map[string]string{"shop": "80", "gallery": "80", "notes": "8081", "player": "8082"}
+var stackPorts = map[string]string{"shop": "80", "gallery": "80", "notes": "8081", "player": "8082", "studio": "8083", "library": "8084"}
 
 // requestStack sends a request from the workstation to a project's site. After an error, it returns
 // status 0 and the error's text.
@@ -54,7 +54,7 @@ type stackVisitor struct {
 	response string        // the latest
 }
 
-// startVisitor visits notes, shop or gallery until the test ends. It returns after the first order.
+// startVisitor visits notes, shop, gallery or studio until the test ends. It returns after the first order.
 func (s *dockerServer) startVisitor(project string) *stackVisitor {
 	s.Helper()
 	v := &stackVisitor{s: s, project: project, host: "h1"}

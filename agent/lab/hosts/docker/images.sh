@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # images.sh IMAGES TRAEFIK CADDY DIR writes the storage of a registry to DIR, with the images of the
-# tests' projects. PostgreSQL, Redis and nginx come from the archives in IMAGES. Each test copies the
-# images several times, so they contain only BusyBox, the program and its libraries.
+# tests' projects. PostgreSQL, Redis, nginx and Python come from the archives in IMAGES. Each test
+# copies the images several times, so they contain only BusyBox, the program and its libraries.
 set -euo pipefail
 images=$(realpath "$1") traefik=$(realpath "$2") caddy=$(realpath "$3") out=$(realpath -m "$4")
 cd "$(dirname "$0")"
@@ -67,7 +67,7 @@ publish() {
 }
 
 mkdir "$work/debian"
-for layer in redis:base redis:redis postgres:postgres nginx:nginx; do
+for layer in redis:base redis:redis patroni:patroni postgres:postgres nginx:nginx; do
 	tar -xOf "$images/${layer%:*}.tar" "./${layer#*:}.tar" | tar -x -C "$work/debian" --exclude='libLLVM*'
 done
 
@@ -85,11 +85,16 @@ publish redis:latest '{"Cmd": ["redis-server", "--protected-mode", "no"], "User"
 	"Volumes": {"/data": {}}, "ExposedPorts": {"6379/tcp": {}}}' base redis
 
 postgres=/usr/lib/postgresql/$(ls "$work/debian/usr/lib/postgresql")
-extract postgres "$postgres"/{bin/{postgres,initdb,psql,pg_isready},lib/{plpgsql,dict_snowball}.so} /usr/share/{postgresql,zoneinfo/UTC}
+extract postgres "$postgres"/{bin/{postgres,initdb,psql,pg_isready,pg_amcheck},lib/{plpgsql,dict_snowball,amcheck}.so} /usr/share/{postgresql,zoneinfo/UTC}
 install -D -t "$work/postgres/bin" postgres-entrypoint
 install -d -o 999 -g 999 "$work/postgres/var/run/postgresql"
 publish postgres:latest '{"Cmd": ["postgres-entrypoint"], "Env": ["PATH='"$postgres"'/bin:/bin", "PGDATA=/var/lib/postgresql/data"],
 	"Volumes": {"/var/lib/postgresql/data": {}}, "ExposedPorts": {"5432/tcp": {}}, "StopSignal": "SIGINT"}' base postgres
+
+# The patterns are expanded in Debian. They name the modules whose libraries are needed.
+extract python /usr/bin/python3 '/usr/lib/python3.*' '/usr/lib/python3.*/lib-dynload/_sqlite3.*' \
+	/usr/lib/python3/dist-packages/psycopg2 '/usr/lib/python3/dist-packages/psycopg2/_psycopg.*'
+publish python:latest '{"Cmd": ["python3"], "Env": ["PATH=/usr/bin:/bin"]}' base python
 
 install --strip "$traefik" "$work/debian/usr/bin/traefik"
 extract traefik /usr/bin/{traefik,true} # Traefik needs the dynamic loader, but ldd omits it
