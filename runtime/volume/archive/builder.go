@@ -110,13 +110,6 @@ func (b *Builder) Block(index int, data []byte) (err error) {
 	return err
 }
 
-// Rename moves the content of a file to another path.
-func (b *Builder) Rename(from, to string) {
-	stored := b.files[from]
-	delete(b.files, from)
-	b.files[to] = stored
-}
-
 // canHash reports whether the checksum of the current file can continue at offset. Blocks that were
 // not received are zeros in a fresh file, and unknown in any other.
 func (b *Builder) canHash(offset int64) bool {
