@@ -108,7 +108,8 @@ func (dg *Diagnoser) missingData(claim state.Key) string {
 	if _, exists := dg.Cfg.Consensus.Store().Get(state.Key{Kind: object.KindPersistentVolume, Name: c.Spec.VolumeName}); exists {
 		return ""
 	}
-	return fmt.Sprintf("persistentvolumeclaim %s/%s has no data in this cluster because its volume %s is missing: %s", c.Namespace, c.Name, c.Spec.VolumeName, storage.RestoreCommand(c.Namespace, c.Name))
+	return fmt.Sprintf("persistentvolumeclaim %s/%s has no data in this cluster because its volume %s is missing: %s; "+
+		"if the restore of a cluster backup was interrupted, repeat that instead", c.Namespace, c.Name, c.Spec.VolumeName, storage.RestoreCommand(c.Namespace, c.Name))
 }
 
 // describeQuarantined describes the data left on a node that previously owned a volume, and the
