@@ -92,11 +92,14 @@ func (s *Server) requestPaths(requests pathRequests, p *project) (unplaced []str
 	}
 
 	node := p.placement.Spec.Node
-	for _, idle := range slices.Concat(p.placement.Spec.Paths, p.profilePaths()) { // the data of a service outlasts "down"
+	profiles := p.profilePaths()
+	for _, idle := range slices.Concat(p.placement.Spec.Paths, profiles) { // the data of a service outlasts "down"
 		_, converted := p.placement.Status.VolumeOf(idle.Path)
 		if !converted && requests.find(node, p.namespace.Name, idle.Path) == nil {
+			isDown := len(p.templates) == 0
+			inProfile := slices.ContainsFunc(profiles, func(other inplace.Path) bool { return other.Path == idle.Path })
 			r := p.request(idle.Path, idle.ReadOnly)
-			r.Optional = true
+			r.Optional = !isDown && !inProfile // the user may delete the files of a mount that was removed
 			requests.add(node, r)
 		}
 	}

@@ -188,6 +188,33 @@ func TestRebuildKeepsADirectorySharedThroughALink(t *testing.T) {
 	parent.sh(restore+" -n wiki --path ./media/films/a --to copy; cat copy", "film")
 }
 
+func TestRestoreOfAProjectIncludesThePathsThatItReads(t *testing.T) {
+	c := startCheckoutLab(t, 1).inSubdirectory(`{name: blog, services: {app: {image: "shell:1", volumes: ["../media:/media:ro"]}}}`)
+	c.sh(`mkdir -p ../media/tv ../player; echo photo >../media/a; echo film >../media/tv/b; skein apply --in-place --node n1
+		cd ../player; echo '{name: player, services: {app: {image: "shell:1", volumes: ["../media/tv:/tv"]}}}' >compose.yaml
+		skein apply --in-place --node n1`)
+	c.sh("skein backup create ../backups" + rebuildPassphrase)
+
+	const restore = "skein backup restore backups --passphrase-file pass -n blog"
+	parent := c.loseServer(1)
+	parent.sh(restore+" --path ../media --to copy; cat copy/a copy/tv/b", "2 files", "photo\nfilm")
+	parent.sh(restore+" --path ../media/tv/b --to file; cat file", "film")
+	parent.sh("rm -r media player; "+restore+"; cat media/a media/tv/b", "photo\nfilm")
+
+	parent.sh("echo newer >media/tv/b; "+restore+" --replace; cat media/tv/b", "keep the current files, which belong to player", "newer")
+}
+
+func TestBackupMissesAPathOfAProjectThatIsDown(t *testing.T) {
+	c := startCheckoutLab(t, 1).inSubdirectory(`{name: wiki, services: {app: {image: "shell:1", volumes: ["./data:/data", "./old:/old"]}}}`)
+	const create = "skein backup create ../backups" + rebuildPassphrase
+	c.sh("mkdir data old; echo first | tee data/wiki.db old/a; skein apply --in-place --node n1; " + create)
+
+	c.sh(`sed -i 's|, "./old:/old"||' compose.yaml; skein apply; mv old ../old; ` + create + "; mv ../old old")
+
+	c.sh("skein down; mv data ../elsewhere")
+	c.exits(1, create, "data on n1: it had files, and has vanished", "incomplete")
+}
+
 func TestRebuildRecoversANestedPath(t *testing.T) {
 	c := startCheckoutLab(t, 1).inSubdirectory(`{name: wiki, services: {app: {image: "shell:1", volumes: ["./data:/data", "./data/media:/media"]}}}`)
 	c.sh("mkdir -p data/media; echo first >data/wiki.db; echo photo >data/media/a; skein apply --in-place --node n1")

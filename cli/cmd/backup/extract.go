@@ -126,6 +126,11 @@ func extractPath(s *cmdutil.Session, c *cli.Context, location *backupLocation) e
 	if err != nil {
 		return b.explainExtract(c.Context, opt, err)
 	}
+	if opt.hostPath != nil {
+		if err := b.extractInnerPaths(c.Context, opt, result); err != nil {
+			return err
+		}
+	}
 
 	if len(result.Outside) > 0 {
 		note("these symbolic links may point outside the copy: " + abbreviateClaims(quoteAll(result.Outside)))

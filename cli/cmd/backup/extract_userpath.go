@@ -185,12 +185,16 @@ func followLinks(contents *clusterbackup.Contents, namespace, name string) strin
 	return innermost.Resolved() + strings.TrimPrefix(name, innermost.Path)
 }
 
-// innermostPart returns the host path of a namespace that has the files of a path, or nil. The result points
-// into contents.
+// innermostPart returns the host path that has the files of a namespace's path, or nil. That may be the path
+// of another project, below one of the namespace. The result points into contents.
 func innermostPart(contents *clusterbackup.Contents, namespace, name string) (found *clusterbackup.Part) {
+	own := slices.DeleteFunc(contents.Paths(), func(p *clusterbackup.SavedPath) bool { return !slices.Contains(p.Namespaces(), namespace) })
 	for i := range contents.Parts {
 		saved := contents.Parts[i].Path
-		if saved == nil || !inplace.Within(name, saved.Path) || !slices.Contains(saved.Namespaces(), namespace) {
+		if saved == nil || !inplace.Within(name, saved.Path) {
+			continue
+		}
+		if !slices.Contains(own, saved) && !slices.ContainsFunc(own, saved.IsBelow) {
 			continue
 		}
 		if saved.File && name != saved.Path {

@@ -60,6 +60,17 @@ func (h *hostRestore) addInnerPaths() {
 	}
 }
 
+// addForeignPaths adds the paths of other projects that are below the paths in scope.
+func (h *hostRestore) addForeignPaths() {
+	own := slices.Clone(h.paths)
+	for _, part := range h.backup.Contents.Of(clusterbackup.HostPath) {
+		isAbove := func(p *hostPath) bool { return p.hasOwnPart() && part.Path.IsBelow(p.SavedPath) }
+		if !h.inScope(part.Path.Uses) && slices.ContainsFunc(own, isAbove) {
+			h.paths = append(h.paths, &hostPath{SavedPath: part.Path, part: part, foreign: true, call: h.callFor(part.Path.Node)})
+		}
+	}
+}
+
 // isCovered reports whether an inner path needs no action of its own. The paths above it must have theirs.
 func (h *hostRestore) isCovered(p *hostPath) bool {
 	if p.outer == nil {

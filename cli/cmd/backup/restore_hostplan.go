@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"strings"
 
 	"github.com/urfave/cli/v2"
 
@@ -96,6 +97,9 @@ func (p *hostPath) describeAction() string {
 	case pathConverted:
 		return "skip, because its data is now in persistentvolumeclaim " + p.state.GetClaim()
 	default:
+		if p.foreign {
+			return "keep the current files, which belong to " + strings.Join(p.Namespaces(), ", ")
+		}
 		return "keep the current files"
 	}
 

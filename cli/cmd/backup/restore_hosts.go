@@ -29,13 +29,15 @@ const (
 // A hostPath is a path of the backup that is in scope.
 type hostPath struct {
 	*clusterbackup.SavedPath
-	part   clusterbackup.Part
-	link   *clusterbackup.Link // if set, the path has no part
-	outer  *hostPath           // if set, the path is in the part of that one
-	call   *hostCall
-	state  *skeinv1.HostPathState
-	action pathAction
-	staged *skeinv1.StagedHostPath
+	part  clusterbackup.Part
+	link  *clusterbackup.Link // if set, the path has no part
+	outer *hostPath           // if set, the path is in the part of that one
+	// foreign means that the path is another project's. A restored project only reads it through a mount above.
+	foreign bool
+	call    *hostCall
+	state   *skeinv1.HostPathState
+	action  pathAction
+	staged  *skeinv1.StagedHostPath
 }
 
 // hasOwnPart reports whether the backup has the path as a part.
@@ -123,6 +125,7 @@ func (h *hostRestore) inspect(ctx context.Context) error {
 	if h.start.GetSkipExisting() {
 		h.addInnerPaths()
 	}
+	h.addForeignPaths()
 	h.addLinks()
 	slices.SortStableFunc(h.paths, func(a, b *hostPath) int {
 		return cmp.Or(cmp.Compare(a.call.node, b.call.node), cmp.Compare(a.Path, b.Path))
@@ -179,6 +182,9 @@ func (h *hostRestore) decide(ctx context.Context, p *hostPath) error {
 		return nil
 	case !hasFiles:
 		p.action = pathWrite
+	case p.foreign:
+		p.action = pathKeep
+		return nil
 	case replace:
 		p.action = pathReplace
 	case h.start.GetSkipExisting():

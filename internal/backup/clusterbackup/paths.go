@@ -101,6 +101,11 @@ func namespacesOf(uses []PathUse) (names []string) {
 	return sortedSet(names)
 }
 
+// IsBelow reports whether the path is inside another one, which then lacks its files.
+func (p *SavedPath) IsBelow(outer *SavedPath) bool {
+	return p.Node == outer.Node && strings.HasPrefix(p.Path, outer.Path+"/")
+}
+
 // String names the path and its node.
 func (p *SavedPath) String() string { return p.Path + " on " + p.Node }
 

@@ -27,7 +27,7 @@ const DefaultMaxUndecided = 100e9
 const (
 	decideHint   = `add "x-skein: {backup: true}" or "x-skein: {backup: false}" to its mount in the Compose file, and apply the file`
 	sourceHint   = `put the file back; if it is no longer needed, leave it out with --exclude`
-	vanishedHint = `mount its disk; if the files are no longer needed, remove the mount from the Compose file, or leave the path out with --exclude`
+	vanishedHint = `mount its disk; if the files are no longer needed, remove the mount from the Compose file, delete its project, or leave the path out with --exclude`
 )
 
 // Config configures a Planner.
@@ -68,7 +68,7 @@ type candidate struct {
 	uses      []*skeinv1.HostPathUse
 	directory string // as in RequestedPath
 
-	required  bool // a service mounts it, or a project needs it
+	required  bool // a project needs it, even if that is down
 	mustExist bool // a project forbids creating it
 	included  bool // a project includes it
 	excluded  bool // a project excludes it
@@ -277,7 +277,7 @@ func (s *plan) omissionOf(c *candidate) (reason string, isLeftOut bool) {
 // if the path does not exist.
 func (s *plan) hasVanished(c *candidate, info fs.FileInfo) bool {
 	for _, name := range Names(&skeinv1.SavedHostPath{Path: c.path, Uses: c.uses}) {
-		// The user may have deleted the files of a service that is down.
+		// The user may have deleted the files of a service that was removed.
 		disk := s.cfg.LastDisk(name)
 		isNeeded := c.required || disk != "" && !s.mounts.has(disk)
 		if isNeeded && s.cfg.Vanished(name) == name {
