@@ -65,7 +65,7 @@ func createInside(dir, name string) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	defer root.Close()
+	defer func() { _ = root.Close() }() // it has no data to flush
 
 	name = filepath.FromSlash(name)
 	return filepath.Join(dir, name), root.MkdirAll(name, 0o755)
