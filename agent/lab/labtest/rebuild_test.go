@@ -249,6 +249,10 @@ func TestInterruptedRestoreOfHostPaths(t *testing.T) {
 	c.sh(unchanged, "wiki.db:second")
 
 	c.sh(untilHeld)
+	c.killAgent("n1")
+	c.sh(unchanged, "wiki.db:second")
+
+	c.sh(untilHeld)
 	c.killUnpredicted("the only node loses power", "n1")
 	c.lab.lab("start", "n1")
 	c.sh(unchanged, "wiki.db:second")
