@@ -59,8 +59,8 @@ func (list objects) clearStops() {
 			*object.KindOf(obj).Scale(obj) = &n
 		}
 		annotate(obj, backup.AnnotationStoppedReplicas, "")
-		if set, ok := obj.(*appsv1.DaemonSet); ok {
-			delete(set.Spec.Template.Spec.NodeSelector, labelNoNode)
+		if template, ok := object.PodTemplateOf(obj); ok {
+			delete(template.Spec.NodeSelector, labelNoNode)
 		}
 	}
 }
@@ -192,12 +192,16 @@ func (r *restore) listUsers() error {
 // migrate that data. The last phase of the restore brings back the templates and replica counts.
 func (r *restore) stopChanged(ctx context.Context, workloads []*manifest.Saved) error {
 	for _, s := range workloads {
-		stop := r.scaleToZero
-		if s.Kind.Name == object.KindDaemonSet {
+		var stop func(object.Object)
+		switch {
+		case s.Kind.Scale != nil:
+			stop = r.scaleToZero
+		case s.Kind.Pods.RollOut == object.Yes:
 			stop = r.deselectNodes
-		} else if s.Kind.Scale == nil {
+		default:
 			continue
 		}
+
 		action, err := r.action(s)
 		if err != nil {
 			return err
@@ -235,12 +239,12 @@ const labelNoNode = "backup.skein.dev/stopped-by-restore"
 // deselectNodes is scaleToZero for a DaemonSet. Its claims need no such step, because their holds last until
 // its step of the last phase. The holds of host paths end after the first.
 func (r *restore) deselectNodes(obj object.Object) {
-	set, ok := obj.(*appsv1.DaemonSet)
+	template, ok := object.PodTemplateOf(obj)
 	if !ok || !r.usesSwitchedPath(obj) {
 		return
 	}
 
-	spec := &set.Spec.Template.Spec
+	spec := template.Spec
 	if spec.NodeSelector == nil {
 		spec.NodeSelector = map[string]string{}
 	}
