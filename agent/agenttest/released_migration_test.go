@@ -1,6 +1,7 @@
 package agenttest
 
 import (
+	"errors"
 	"fmt"
 	"log/slog"
 	"os"
@@ -125,6 +126,32 @@ func (c *Cluster) migrateWithPowerCut(old *state.Store, entry int) {
 	}
 }
 
+// neverLead keeps an agent from winning an election. It still votes for others.
+func neverLead(cfg *agent.Config, _ *process) {
+	open := cfg.Host.Stores
+	name := cfg.Name
+	cfg.Host.Stores = func(dir string, evidence consensus.Evidence, log *slog.Logger) (*consensus.Stores, error) {
+		stores, err := open(dir, evidence, log)
+		if err == nil {
+			stores.Stable = noOwnVote{StableStore: stores.Stable, name: name}
+		}
+		return stores, err
+	}
+}
+
+// noOwnVote refuses to record a node's vote for itself, so Raft abandons each of its campaigns.
+type noOwnVote struct {
+	raft.StableStore
+	name string
+}
+
+func (s noOwnVote) Set(key, value []byte) error {
+	if string(value) == s.name {
+		return errors.New("this node must not lead")
+	}
+	return s.StableStore.Set(key, value)
+}
+
 func TestOlderPeerIsRefusedBeforeAnythingChanges(t *testing.T) {
 	skipIfShort(t)
 	t.Parallel()
@@ -132,16 +159,21 @@ func TestOlderPeerIsRefusedBeforeAnythingChanges(t *testing.T) {
 		// An agent that only gossips an old format stands in for the old build. Alone, it has no quorum.
 		older, upgraded := c.machines[0], c.machines[1]
 		older.format = compat.PreviousFormat - 1
+		older.configure = neverLead // as the leader, it would run migrations that the old build lacks
 		older.start(false, nil, "")
 		time.Sleep(10 * time.Second)
 		upgraded.start(false, nil, "")
 
-		c.eventually(time.Minute, "the new build refuses to run", func() string {
+		refused := c.eventually(time.Minute, "the new build refuses to run", func() string {
 			if got := upgraded.proc.crashError(); !strings.Contains(got, "node n1 is from a release before "+compat.PreviousRelease) {
 				return "got the exit error " + got
 			}
 			return ""
 		})
+		if !refused { // its agent still locks the log
+			t.Log(c.trace.String())
+			return
+		}
 		if got := upgraded.formatOnDisk(); got != fmt.Sprint(compat.PreviousFormat-1) {
 			c.fail("the data directory has format %s", got)
 		}
