@@ -38,6 +38,7 @@ import (
 	"github.com/skein-dev/skein/agent/node/shutdown"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/observe/metrics"
+	"github.com/skein-dev/skein/agent/volume/freeze"
 	"github.com/skein-dev/skein/consensus/state"
 	"github.com/skein-dev/skein/internal/project/mountopts"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
@@ -163,6 +164,11 @@ func (g *apiGroup) connectServices() {
 	g.HostRestores.Local = g.cluster.replica.Store
 	g.HostRestores.Restorer = g.node.hostRestore
 	g.HostRestores.Expect = g.node.ExpectHostPath
+
+	g.Directories.Controller = g.leader.Directories
+	if model := g.cfg.Host.Directories; model != nil {
+		g.Directories.Local = model(func() freeze.Pods { return g.node.Node })
+	}
 }
 
 // openInspection lets the leader examine this node's Pods.

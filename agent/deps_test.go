@@ -151,6 +151,7 @@ var leaderImports = map[string][]string{
 	"backupschedule":        {"cache", "controller"},
 	"autopilot":             {"cache", "controller"},
 	"volume/backup":         {"cache", "controller"},
+	"directories":           {"cache", "controller"},
 	"dnsrecords":            {"cache", "controller"},
 	"closure":               {"cache", "controller"},
 	"cronjob":               {"cache", "controller"},
@@ -236,7 +237,7 @@ func belowInReplica(name string) []string {
 
 // belowInReleases returns the packages that come before one in agent/leader/releases, or all of them.
 func belowInReleases(name string) []string {
-	below := []string{"cache", "controller"}
+	below := []string{"cache", "controller", "directories"}
 	for _, layer := range strings.Fields("accepted judge checks plan retention trial undo observe history write imageupdate undocheck snapshots legacy monitor") {
 		if layer == name {
 			break

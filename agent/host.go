@@ -15,6 +15,7 @@ import (
 	"github.com/skein-dev/skein/agent/cluster/bootstrap"
 	"github.com/skein-dev/skein/agent/cluster/gossip"
 	"github.com/skein-dev/skein/agent/cluster/hostnet"
+	"github.com/skein-dev/skein/agent/leader/directories"
 	"github.com/skein-dev/skein/agent/network/dataplane"
 	"github.com/skein-dev/skein/agent/network/dataplane/selftest"
 	"github.com/skein-dev/skein/agent/network/routing"
@@ -66,6 +67,9 @@ type Host struct {
 	BackupVolumes func(pods func() freeze.Pods) backup.Volumes
 	// Mirrors, if not nil, returns a model that replaces the supervisor of mirrored volumes.
 	Mirrors func(mirror.Config) MirrorModel
+	// Directories, if not nil, returns a model that replaces the store for snapshots of directories. The pods
+	// function must not be called before the agent runs.
+	Directories func(pods func() freeze.Pods) directories.Node
 	// Buckets sends the S3 requests of backups.
 	Buckets http.RoundTripper
 	// DialOutward connects to notification targets and webhooks.

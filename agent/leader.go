@@ -15,6 +15,7 @@ import (
 	"github.com/skein-dev/skein/agent/leader"
 	"github.com/skein-dev/skein/agent/leader/addressroute"
 	"github.com/skein-dev/skein/agent/leader/certificate"
+	"github.com/skein-dev/skein/agent/leader/directories"
 	"github.com/skein-dev/skein/agent/leader/dnsrecords"
 	leadermaintenance "github.com/skein-dev/skein/agent/leader/maintenance"
 	"github.com/skein-dev/skein/agent/leader/pathmoves"
@@ -57,6 +58,7 @@ func newLeader(cfg *Config, auth *authGroup, cluster *clusterGroup, runtime *run
 		Files:          func() write.Files { return api().ReleaseFiles },
 		Aggregated:     func() leader.AggregatedAPIs { return api().Aggregated },
 		PathMoves:      func() pathmoves.API { return api().PathMoves },
+		Directories:    func() directories.API { return api().Directories },
 		ActAs:          func(ctx context.Context, s *release.Submitter) (write.Actor, error) { return api().ActAs(ctx, s) },
 		CA:             auth.id.CA(),
 		ClusterID:      auth.id.ClusterID(),

@@ -14,6 +14,7 @@ import (
 	"github.com/skein-dev/skein/agent/api/backend"
 	"github.com/skein-dev/skein/agent/api/clusterbackups"
 	objects "github.com/skein-dev/skein/agent/api/connect"
+	"github.com/skein-dev/skein/agent/api/directories"
 	"github.com/skein-dev/skein/agent/api/dnszones"
 	"github.com/skein-dev/skein/agent/api/dockerprojects"
 	"github.com/skein-dev/skein/agent/api/hostrestores"
@@ -64,6 +65,7 @@ type Server struct {
 	ProjectNetworks *projectnetworks.Server
 	PathMoves       *pathmoves.Server
 	HostRestores    *hostrestores.Server
+	Directories     *directories.Server
 
 	kube                    *kube.Server
 	accountStreams          *callLimit
@@ -104,6 +106,7 @@ func New(cfg backend.Config, pages ...Page) *Server {
 	v.ClaimLister = s.backupLister
 	s.PathMoves = pathmoves.New(b, v)
 	s.HostRestores = hostrestores.New(b)
+	s.Directories = directories.New(b)
 	s.DockerProjects = dockerprojects.New(b, s.Inspection)
 	s.ProjectNetworks = projectnetworks.New(b)
 	s.Diagnoser.Inspector = s.Inspection
@@ -186,6 +189,7 @@ func (s *Server) NodeHandler() http.Handler {
 	s.ProjectNetworks.RegisterPeer(server)
 	s.PathMoves.RegisterPeer(server)
 	s.HostRestores.RegisterPeer(server)
+	s.Directories.RegisterPeer(server)
 	s.ClusterBackups.Destinations.RegisterPeer(server)
 	s.ClusterBackups.Projects.RegisterPeer(server)
 	connecthttp.Mount(mux, server, connecthttp.WithReadMaxBytes(maxMessage),

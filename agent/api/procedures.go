@@ -242,6 +242,9 @@ var procedures = map[string]procedure{
 	rpc.VolumeSnapshotReadServiceReadSnapshotProcedure: byRequest("get", claimData, func(p *planner, req *skeinv1.ReadSnapshotRequest) {
 		p.in(req.GetNamespace(), req.GetClaim())
 	}),
+	rpc.VolumeSnapshotReadServiceListSnapshotFilesProcedure: byRequest("get", claimData, func(p *planner, req *skeinv1.ReadSnapshotRequest) {
+		p.in(req.GetNamespace(), req.GetClaim())
+	}),
 	rpc.ReleaseFileServiceUploadFilesProcedure: byRequest("update", claimData, func(p *planner, req *skeinv1.UploadFilesRequest) {
 		p.in(req.GetStart().GetNamespace(), req.GetStart().GetClaim())
 	}),

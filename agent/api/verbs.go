@@ -93,7 +93,8 @@ var connectCalls = map[string]call{
 	skeinv1connect.HostRestoreServiceRestorePathsProcedure:                {verb: podAccess, upload: true},
 	skeinv1connect.BackupDestinationServiceLocateBackupDirectoryProcedure: {verb: podAccess},
 
-	skeinv1connect.VolumeSnapshotReadServiceReadSnapshotProcedure: {verb: podAccess},
+	skeinv1connect.VolumeSnapshotReadServiceReadSnapshotProcedure:      {verb: podAccess},
+	skeinv1connect.VolumeSnapshotReadServiceListSnapshotFilesProcedure: {verb: podAccess},
 
 	skeinv1connect.ProjectCopyServiceFillProjectCopyProcedure: {upload: true},
 	skeinv1connect.ProjectCopyServiceGetFillProgressProcedure: {verb: read},

@@ -39,6 +39,7 @@ import (
 	"github.com/skein-dev/skein/agent/leader/closure"
 	"github.com/skein-dev/skein/agent/leader/controller"
 	"github.com/skein-dev/skein/agent/leader/cronjob"
+	"github.com/skein-dev/skein/agent/leader/directories"
 	"github.com/skein-dev/skein/agent/leader/disruption"
 	"github.com/skein-dev/skein/agent/leader/dnsrecords"
 	"github.com/skein-dev/skein/agent/leader/gatewayaddress"
@@ -132,6 +133,8 @@ type Config struct {
 	Files func() write.Files
 	// PathMoves returns the access to host paths. If nil, their moves do not run.
 	PathMoves func() pathmoves.API
+	// Directories returns the access to the snapshots of directories. If nil, there are none.
+	Directories func() directories.API
 	// ActAs lets a release write as its submitter. See releases.Config.
 	ActAs func(context.Context, *release.Submitter) (write.Actor, error)
 	// Aggregated returns the client for the servers of APIServices. If nil, none is called.
@@ -198,6 +201,7 @@ type leadership struct {
 	volumes     *replica.Controller
 	names       *names.Registry
 	releases    *releases.Controller
+	directories *directories.Controller
 	updates     *updates.Controller
 	restores    *restore.Placer
 	disruptions *disruption.Controller
@@ -230,8 +234,13 @@ func (l *Leader) newLeadership(log *slog.Logger) *leadership {
 	)}
 	r.names = names.New(t.Store, l.origin)
 	r.restores = restore.New(t, l.cfg.VolumeUsage)
+	var directoryAPI directories.API
+	if l.cfg.Directories != nil {
+		directoryAPI = l.cfg.Directories()
+	}
+	r.directories = directories.New(t, directoryAPI, l.cfg.Generation)
 	r.releases = releases.New(t, releases.Config{
-		Volumes: volumes, Files: l.cfg.Files, Objects: l.cfg.Objects, ActAs: l.cfg.ActAs, Generation: l.cfg.Generation,
+		Volumes: volumes, Directories: r.directories, Files: l.cfg.Files, Objects: l.cfg.Objects, ActAs: l.cfg.ActAs, Generation: l.cfg.Generation,
 		UnknownVolumes: func() []*skeinv1.UnknownVolume { return r.names.Unknown() },
 		Inspector:      l.cfg.Inspector, TrialVolumes: trialVolumes{volumes, t.Store, l.cfg.DataWork},
 		Closures: func() releases.Closures { return closure.Nodes{Term: t, Call: l.cfg.AwaitClosure} },
@@ -320,6 +329,7 @@ func (l *Leader) Run(ctx context.Context, term uint64) error {
 		group.Go(func() error { return policystatus.Run(ctx, r.Term) })
 		group.Go(func() error { return listings.Run(ctx, r.Term) })
 		group.Go(func() error { return holds.Run(ctx, r.Term, r.names) })
+		group.Go(func() error { return r.directories.Run(ctx) })
 		if l.cfg.Aggregated != nil {
 			group.Go(func() error { return apiservices.Run(ctx, r.Term, l.cfg.Aggregated()) })
 		}

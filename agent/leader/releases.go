@@ -3,6 +3,7 @@ package leader
 import (
 	"context"
 
+	"github.com/skein-dev/skein/agent/leader/directories"
 	"github.com/skein-dev/skein/agent/leader/releases"
 	"github.com/skein-dev/skein/agent/leader/releases/undocheck"
 	"github.com/skein-dev/skein/agent/leader/updates"
@@ -71,4 +72,13 @@ func (l *Leader) RecordKills(ctx context.Context, namespace string, services []s
 		return consensus.ErrNotLeader
 	}
 	return r.releases.RecordKills(ctx, namespace, services)
+}
+
+// Directories returns the controller for the snapshots of directories. It must not be kept beyond a request.
+func (l *Leader) Directories() (*directories.Controller, error) {
+	r := l.active()
+	if r == nil {
+		return nil, consensus.ErrNotLeader
+	}
+	return r.directories, nil
 }

@@ -1,17 +1,31 @@
 package object
 
 import (
+	"cmp"
+	"sync"
 	"time"
 
+	"github.com/skein-dev/skein/agent/object/directory"
 	"github.com/skein-dev/skein/agent/object/release"
 	"github.com/skein-dev/skein/agent/object/storage"
 )
 
 // SnapshotFinder returns a function that finds a complete snapshot of a release's data, or nil. It
 // prefers one that a user keeps. The function reads each volume only once.
-func SnapshotFinder(store Getter) func(*release.Data) *storage.Snapshot {
+func SnapshotFinder(store Getter, namespace string) func(*release.Data) *storage.Snapshot {
 	mirrors := map[string]*storage.MirrorState{}
+	directories := sync.OnceValue(func() *directory.State {
+		s, _ := DirectoriesOf(store, namespace) // the controller reports the error
+		return cmp.Or(s, &directory.State{})
+	})
+
 	return func(data *release.Data) (found *storage.Snapshot) {
+		if data.DirectoriesAre(storage.ClaimSaved) {
+			if snapshot := directories().Snapshot(data.Directories.Snapshot); snapshot != nil {
+				found = &snapshot.Snapshot
+			}
+		}
+
 		for _, claim := range data.In(storage.ClaimSaved) {
 			if mirrors[claim.Volume] == nil {
 				mirrors[claim.Volume] = MirrorOf(store, claim.Volume)
@@ -32,6 +46,30 @@ func SnapshotFinder(store Getter) func(*release.Data) *storage.Snapshot {
 	}
 }
 
+// directoriesKeptUntil returns when the snapshot of a release's directories expires, or the zero time if none
+// of them can return. isLost reports a snapshot that has failed, is pending, or no longer has what it had.
+func directoriesKeptUntil(store Getter, namespace string, data *release.Data) (until time.Time, isLost bool) {
+	if data == nil || data.Directories == nil {
+		return time.Time{}, false
+	}
+	snapshot := DirectorySnapshot(store, namespace, data.Directories.Snapshot)
+	if snapshot == nil {
+		return time.Time{}, true
+	}
+
+	for _, m := range snapshot.Members {
+		isReplaced := m.Volume != "" && VolumeReplaced(store, namespace, storage.ReleaseClaim{Claim: m.Name, Volume: m.Volume})
+		lacksClaim := m.Volume != "" && m.Problem != "" && !m.Quiet
+		if m.Lost || isReplaced || lacksClaim {
+			return time.Time{}, true
+		}
+		if m.Problem == "" && !m.Shared {
+			until = snapshot.KeptUntil()
+		}
+	}
+	return until, false
+}
+
 // MaxAttemptGap is how long after a failed release its snapshot remains the default for undoing the next.
 const MaxAttemptGap = 24 * time.Hour
 
@@ -41,6 +79,6 @@ func DataIsOutdated(store Getter, h *release.History, target *release.Release) b
 	if target == nil || h.Head().Origin == release.ByUndo {
 		return false
 	}
-	snapshot := SnapshotFinder(store)(target.Data)
+	snapshot := SnapshotFinder(store, h.Namespace)(target.Data)
 	return snapshot != nil && h.Head().At.Sub(snapshot.At) > MaxAttemptGap
 }

@@ -222,6 +222,10 @@ func DataKeptUntil(store Getter, namespace string, data *release.Data) (until ti
 	if len(data.In(storage.ClaimFailed))+len(data.In(storage.ClaimPending)) > 0 {
 		return time.Time{}
 	}
+	until, isLost := directoriesKeptUntil(store, namespace, data)
+	if isLost {
+		return time.Time{}
+	}
 
 	for _, claim := range data.In(storage.ClaimSaved) {
 		mirror := MirrorOf(store, claim.Volume)
@@ -378,7 +382,11 @@ func MigrationWarning(store *state.Store, h *release.History) (*DataWarning, err
 		return nil, nil
 	}
 	previous := h.Numbered(head.Number - 1)
-	if previous == nil || previous.Data == nil || len(previous.Data.Claims) == len(previous.Data.In(storage.ClaimEmpty)) {
+	if previous == nil || previous.Data == nil {
+		return nil, nil
+	}
+	hasClaims := len(previous.Data.Claims) > len(previous.Data.In(storage.ClaimEmpty))
+	if !hasClaims && previous.Data.Directories == nil {
 		return nil, nil
 	}
 

@@ -76,7 +76,7 @@ func (s *Server) requestPaths(requests pathRequests, p *project) (unplaced []str
 			}
 
 			name := path.Clean(v.HostPath.Path)
-			nodes := s.nodesOf(p, spec, v.HostPath.Path)
+			nodes := object.NodesOfHostPath(s.Cfg.Consensus.Store(), p.placement, spec, p.pods, name)
 			if len(nodes) == 0 {
 				unplaced = append(unplaced, name)
 			}
@@ -147,28 +147,6 @@ func (r pathRequests) find(node, namespace, name string) *skeinv1.RequestedPath 
 		}
 	}
 	return nil
-}
-
-// nodesOf returns the nodes that have a host path of a Pod template.
-func (s *Server) nodesOf(p *project, spec *corev1.PodSpec, hostPath string) (nodes []string) {
-	if p.placement != nil {
-		return []string{p.placement.Spec.Node}
-	}
-	if node := spec.NodeSelector[corev1.LabelHostname]; node != "" {
-		return []string{node}
-	}
-
-	mounts := func(v corev1.Volume) bool { return v.HostPath != nil && v.HostPath.Path == hostPath }
-	for _, pod := range p.pods {
-		if pod.Spec.NodeName != "" && slices.ContainsFunc(pod.Spec.Volumes, mounts) {
-			nodes = append(nodes, pod.Spec.NodeName)
-		}
-	}
-	if rows := s.Cfg.Consensus.Store().List(object.KindNode, "", ""); len(rows) == 1 {
-		nodes = append(nodes, rows[0].Key.Name)
-	}
-	slices.Sort(nodes)
-	return slices.Compact(nodes)
 }
 
 // sources returns the files from which a project in place may have been read.

@@ -67,7 +67,7 @@ func (s *Server) trialSnapshots(h *release.History) (ids map[string]string, ok b
 	if h.Trial.Overlay != nil && len(data.In(storage.ClaimSaved)) == 0 {
 		return nil, true
 	}
-	if object.DataKeptUntil(store, h.Namespace, data).IsZero() {
+	if data == nil || object.DataKeptUntil(store, h.Namespace, &release.Data{Claims: data.Claims}).IsZero() {
 		return nil, false
 	}
 

@@ -66,7 +66,7 @@ func (r *handler) ListReleases(ctx context.Context, req *skeinv1.ListReleasesReq
 		return nil, err
 	}
 
-	findSnapshot := object.SnapshotFinder(store)
+	findSnapshot := object.SnapshotFinder(store, h.Namespace)
 	for _, rel := range slices.Backward(h.Releases) {
 		info := &skeinv1.ReleaseInfo{
 			Number: rel.Number, At: rel.At.Unix(), User: rel.User, Commit: rel.Commit.Message(), Outcome: string(rel.Outcome), Origin: originText(&rel),

@@ -238,5 +238,5 @@ func failureOf(p *release.Problem) *skeinv1.ReleaseFailure {
 	}
 
 	info := &skeinv1.ErrorInfo{Hint: p.Hint, ExitCode: cmp.Or(exitCodes[p.Cause], backend.ExitFailed)}
-	return &skeinv1.ReleaseFailure{Message: p.Message, Service: p.Service, Info: info}
+	return &skeinv1.ReleaseFailure{Message: p.Message, Service: p.Service, Info: info, NoSnapshot: p.NoSnapshot}
 }

@@ -153,7 +153,7 @@ func (p *preparation) endOperations(h *release.History) {
 	h.Run = nil
 	h.SetAside = nil
 
-	if pending := h.Pending(); pending != nil {
+	if pending := cmp.Or(h.Pending(), h.PendingDirectories()); pending != nil {
 		pending.Data = nil // the snapshot would have later data
 	}
 	if head := h.Head(); head != nil && slices.Contains([]release.Outcome{release.InProgress, release.RollingOut}, head.Outcome) {

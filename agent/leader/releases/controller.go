@@ -15,6 +15,7 @@ import (
 
 	"github.com/skein-dev/skein/agent/leader/cache"
 	"github.com/skein-dev/skein/agent/leader/controller"
+	"github.com/skein-dev/skein/agent/leader/directories"
 	"github.com/skein-dev/skein/agent/leader/reconcile"
 	"github.com/skein-dev/skein/agent/leader/releases/history"
 	"github.com/skein-dev/skein/agent/leader/releases/imageupdate"
@@ -39,7 +40,8 @@ type Volumes interface {
 
 // A Config holds the dependencies of a Controller.
 type Config struct {
-	Volumes Volumes
+	Volumes     Volumes
+	Directories *directories.Controller
 	// Files returns the store of local files. If nil, releases that change such files are refused.
 	Files func() write.Files
 	// Objects returns the Store of this node's API.
@@ -91,9 +93,9 @@ func New(term *controller.Term, cfg Config) *Controller {
 	c.histories = history.New(term, c.live)
 	c.conflicts = history.NewConflicts(term, c.live)
 	c.writer = write.New(term, c.live, c.histories, write.Config{Objects: cfg.Objects, Files: cfg.Files, ActAs: cfg.ActAs})
-	c.snapshots = snapshots.New(term, c.live, c.histories, cfg.Volumes)
+	c.snapshots = snapshots.New(term, c.live, c.histories, cfg.Volumes, cfg.Directories, c.queue.Add)
 	c.updates = imageupdate.New(term, c.live, c.histories, c.writer)
-	c.undos = undocheck.New(term, c.live, c.histories, c.writer, cfg.Volumes)
+	c.undos = undocheck.New(term, c.live, c.histories, c.writer, cfg.Volumes, cfg.Directories)
 	return c
 }
 
@@ -153,6 +155,7 @@ func (c *Controller) sync(ctx context.Context, key state.Key) (time.Duration, er
 		return 0, nil
 	}
 
+	c.snapshots.CancelObsolete(h)
 	if c.hasWork(h) {
 		c.ensureLoop(ctx, key)
 	}
@@ -163,7 +166,7 @@ func (c *Controller) sync(ctx context.Context, key state.Key) (time.Duration, er
 	switch {
 	case !h.IsProject() && !c.live.HasDeployment(h.History):
 		return 0, c.remove(ctx, h)
-	case h.Pending() != nil:
+	case h.Pending() != nil, h.PendingDirectories() != nil:
 		return c.snapshots.Take(ctx, h)
 	case h.Undo != nil, h.RunOf(h.Head()).Active(), h.Trial.Active():
 		return 0, nil

@@ -9,6 +9,7 @@ import (
 	"github.com/skein-dev/skein/agent/leader/releases/monitor"
 	"github.com/skein-dev/skein/agent/leader/releases/observe"
 	"github.com/skein-dev/skein/agent/object"
+	"github.com/skein-dev/skein/agent/object/directory"
 	"github.com/skein-dev/skein/agent/object/release"
 	"github.com/skein-dev/skein/consensus/state"
 )
@@ -75,7 +76,10 @@ func (c *Controller) ensureMonitor(ctx context.Context, key state.Key) {
 }
 
 // Wait returns once all loops have stopped. The controller must have stopped.
-func (c *Controller) Wait() { c.runners.Wait() }
+func (c *Controller) Wait() {
+	c.runners.Wait()
+	c.snapshots.Wait()
+}
 
 func (l *loop) work(ctx context.Context) {
 	var selectors []state.Selector
@@ -84,7 +88,7 @@ func (l *loop) work(ctx context.Context) {
 	}
 	project := l.term.Store.Changed(selectors...)
 	defer project.Close()
-	withVolumes := l.term.Store.Changed(append(selectors, state.Selector{Kind: object.KindVolumeState})...)
+	withVolumes := l.term.Store.Changed(append(selectors, state.Selector{Kind: object.KindVolumeState}, state.Selector{Kind: directory.Kind, Namespace: l.key.Namespace})...)
 	defer withVolumes.Close()
 
 	for ctx.Err() == nil {

@@ -8,6 +8,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/skein-dev/skein/agent/auth/authz"
+	"github.com/skein-dev/skein/agent/leader/directories"
 	"github.com/skein-dev/skein/agent/leader/releases/accepted"
 	"github.com/skein-dev/skein/agent/leader/releases/history"
 	"github.com/skein-dev/skein/agent/leader/releases/observe"
@@ -15,6 +16,7 @@ import (
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/manifest"
 	"github.com/skein-dev/skein/agent/object/release"
+	"github.com/skein-dev/skein/agent/object/storage"
 	"github.com/skein-dev/skein/agent/store"
 	"github.com/skein-dev/skein/consensus/state"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
@@ -278,17 +280,29 @@ func (c *Controller) storeRelease(ctx context.Context, h *history.Copy, req chec
 	}
 
 	previous := h.Head()
+	endangersData := previous != nil && plan.EndangersData(d.run, previous.Images, plan.ListImages(d.Desired))
+	var saved []string // directories
+	if endangersData && c.cfg.Directories.Enabled() {
+		saved = directories.Writable(c.term.Store, h.Namespace, slices.Concat(d.Live, d.Desired)...)
+	}
+
 	switch {
 	case d.trial != nil: // it takes the snapshot once the project is closed
 		h.Trial = d.trial
 		h.Trial.Previous = previous.Number
 		h.Trial.Number = previous.Number + 1
+		if h.Trial.Overlay != nil && !req.GetAllowNoSnapshot() {
+			h.Trial.Directories = saved
+		}
 		plan.FromStop(d.run, h.Trial.Exited)
 	case previous != nil && !d.Held:
 		mounts := object.MountsOf(c.term.Store, d.Live...)
 		isNew := func(claim string) bool { return !mounts.Claims[claim] && slices.Contains(req.GetNewClaims(), claim) }
 		previous.Data = release.PendingData(c.term.UID(), slices.DeleteFunc(c.live.ClaimsOf(d.Live), isNew))
-		d.run.NeedsSnapshot = plan.EndangersData(d.run, previous.Images, plan.ListImages(d.Desired)) && !req.GetAllowNoSnapshot()
+		if len(saved) > 0 {
+			previous.Data.Directories = &release.DirectoryData{Names: saved, State: storage.ClaimPending}
+		}
+		d.run.NeedsSnapshot = endangersData && !req.GetAllowNoSnapshot()
 		if len(d.Live.Workloads()) > 0 {
 			d.run.Previous = previous.Number
 		}

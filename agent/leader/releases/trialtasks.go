@@ -26,6 +26,9 @@ const (
 	drainTimeout   = 10 * time.Second
 	pageTimeout    = 45 * time.Second
 	nodeTimeout    = 3 * time.Second
+
+	userReadTimeout       = time.Minute
+	unattendedReadTimeout = 6 * time.Hour
 )
 
 // perform carries out a task. After an error, the task is requested again.
@@ -33,6 +36,8 @@ func (r *trialRunner) perform(ctx context.Context, h *history.Copy, a trial.Acti
 	switch a.Task {
 	case trial.Pull:
 		result = resultOf(r.pullImages(ctx, h))
+	case trial.ReadDirectories:
+		result = resultOf(r.readDirectories(ctx, h))
 	case trial.Examine:
 		result, err = r.examine(ctx, h)
 	case trial.Confirm:
@@ -108,6 +113,22 @@ func (r *trialRunner) pullImages(ctx context.Context, h *history.Copy) error {
 	return r.call(ctx, pullTimeout, func(ctx context.Context, namespace string) error {
 		return r.cfg.Inspector().Pull(ctx, namespace, workloads)
 	})
+}
+
+// readDirectories refreshes the bases of the trial's directories. The nodes continue after a timeout.
+func (r *trialRunner) readDirectories(ctx context.Context, h *history.Copy) error {
+	timeout := userReadTimeout
+	if h.Head().Origin == release.ByUpdate {
+		timeout = unattendedReadTimeout
+	}
+
+	err := r.call(ctx, timeout, func(ctx context.Context, namespace string) error {
+		return r.cfg.Directories.Refresh(ctx, namespace, h.Trial.Directories)
+	})
+	if errors.Is(err, context.DeadlineExceeded) {
+		return fmt.Errorf("they were not read within %v", timeout)
+	}
+	return err
 }
 
 // stopInOrder stops each service once those that depend on it have stopped.

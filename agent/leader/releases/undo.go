@@ -14,6 +14,7 @@ import (
 	"github.com/skein-dev/skein/agent/leader/releases/undo"
 	"github.com/skein-dev/skein/agent/leader/releases/write"
 	"github.com/skein-dev/skein/agent/object"
+	"github.com/skein-dev/skein/agent/object/directory"
 	"github.com/skein-dev/skein/agent/object/release"
 	"github.com/skein-dev/skein/agent/object/storage"
 	"github.com/skein-dev/skein/agent/store"
@@ -60,7 +61,11 @@ func (r *undoRunner) step(ctx context.Context) (delay time.Duration, err error) 
 
 // advance carries out tasks until the planner decides, and changes h to that decision.
 func (r *undoRunner) advance(ctx context.Context, h *history.Copy) (time.Duration, error) {
-	seen := r.observe(h.Undo)
+	seen, err := r.observe(h.Undo)
+	if err != nil {
+		return 0, err
+	}
+
 	for {
 		next, actions := undo.Next(h.History, seen)
 		if actions.Task == "" {
@@ -79,15 +84,18 @@ func (r *undoRunner) advance(ctx context.Context, h *history.Copy) (time.Duratio
 	}
 }
 
-func (r *undoRunner) observe(u *release.Undo) undo.Observed {
-	seen := undo.Observed{
+func (r *undoRunner) observe(u *release.Undo) (seen undo.Observed, err error) {
+	seen = undo.Observed{
 		Now: r.live.Now(), Generation: r.live.Generation(), Elapsed: time.Since(r.start), SinceRefusal: time.Since(r.refused),
 		Mirrors: map[string]*storage.MirrorState{}, Results: map[undo.Task]undo.Result{},
 	}
 	for _, claim := range u.Claims {
 		seen.Mirrors[claim.Volume] = object.MirrorOf(r.term.Store, claim.Volume)
 	}
-	return seen
+	if u.Directories != nil {
+		seen.Directories, err = object.DirectoriesOf(r.term.Store, r.key.Namespace)
+	}
+	return seen, err
 }
 
 func (r *undoRunner) perform(ctx context.Context, h *history.Copy, task undo.Task) (undo.Result, error) {
@@ -102,6 +110,12 @@ func (r *undoRunner) perform(ctx context.Context, h *history.Copy, task undo.Tas
 		request.EndsTrial = h.Trial.Active() && h.Trial.Recovery == u.ID
 		_, err := r.cfg.Volumes.RevertForUndo(ctx, request)
 		return undo.Result{}, err
+	case undo.SaveDirectories:
+		return undo.Result{}, r.cfg.Directories.RequestRevert(ctx, h.Namespace, undo.DirectoryRevert(u))
+	case undo.RevertDirectories:
+		revert := undo.DirectoryRevert(u)
+		revert.Phase = directory.RevertWriting
+		return undo.Result{}, r.cfg.Directories.RequestRevert(ctx, h.Namespace, revert)
 	case undo.WriteObjects:
 		done, err := r.writer.RestoreObjects(ctx, h)
 		return undo.Result{Incomplete: !done}, err
@@ -113,7 +127,7 @@ func (r *undoRunner) perform(ctx context.Context, h *history.Copy, task undo.Tas
 
 // isRefusal reports whether the planner must decide about the error of a task. err may be nil.
 func isRefusal(ctx context.Context, u *release.Undo, task undo.Task, err error) bool {
-	if task == undo.Revert { // after any other error, the revert may have begun
+	if task == undo.Revert || task == undo.SaveDirectories { // after any other error, the revert may have begun
 		_, refused := errors.AsType[*store.Error](err)
 		return refused
 	}

@@ -51,6 +51,9 @@ func undoOf(store object.Getter, namespace string) *Operation {
 	for _, saved := range h.Undo.Claims {
 		op.claims = append(op.claims, saved.Claim)
 	}
+	if d := h.Undo.Directories; d != nil { // no claim has the name of a host path
+		op.claims = append(op.claims, d.Names...)
+	}
 	return op
 }
 

@@ -18,6 +18,10 @@ type Coverage struct {
 	HealthChecks    []string `json:"healthChecks,omitempty"`
 	Scheduled       []string `json:"scheduled,omitempty"`
 	Neighbors       []string `json:"neighbors,omitempty"`
+
+	DirectorySnapshots bool              `json:"directorySnapshots,omitempty"`
+	SavedDirectories   []string          `json:"savedDirectories,omitempty"`
+	DirectoryProblems  map[string]string `json:"directoryProblems,omitempty"`
 }
 
 // Message returns the coverage for the API. It returns nil if c is nil.
@@ -29,5 +33,6 @@ func (c *Coverage) Message() *skeinv1.UpdateCoverage {
 		Refusal: c.Refusal, Trial: c.Trial, Unisolated: c.Unisolated,
 		SavedClaims: c.SavedClaims, DirectoryClaims: c.DirectoryClaims, HostPaths: c.HostPaths, NewClaims: c.NewClaims,
 		Sites: c.Sites, CheckPath: c.CheckPath, HealthChecks: c.HealthChecks, Scheduled: c.Scheduled, Neighbors: c.Neighbors,
+		DirectorySnapshots: c.DirectorySnapshots, SavedDirectories: c.SavedDirectories, DirectoryProblems: c.DirectoryProblems,
 	}
 }

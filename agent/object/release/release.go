@@ -212,6 +212,25 @@ type Data struct {
 	// ForProject lists further claims that a Deployment's pending snapshot includes, so that it can
 	// replace the snapshot of its project's release.
 	ForProject []string `json:"forProject,omitempty"`
+
+	// Directories is nil unless the next release has requested a snapshot of those.
+	Directories *DirectoryData `json:"directories,omitempty"`
+}
+
+// DirectoryData refers to the snapshot of a project's host paths and directory volumes. That may have been
+// deleted since, and may lack some of them; see directory.Snapshot.
+type DirectoryData struct {
+	Names    []string           `json:"names"`
+	State    storage.ClaimState `json:"state"` // pending, saved or failed
+	Snapshot string             `json:"snapshot,omitempty"`
+	Problem  string             `json:"problem,omitempty"`
+	// Background means that only the second run of a trial waits for the snapshot.
+	Background bool `json:"background,omitempty"`
+}
+
+// DirectoriesAre reports whether d has a request for directories that is in a state. d may be nil.
+func (d *Data) DirectoriesAre(state storage.ClaimState) bool {
+	return d != nil && d.Directories != nil && d.Directories.State == state
 }
 
 // PendingData returns the request for snapshots of the claims.
@@ -288,9 +307,17 @@ func (h *History) Numbered(n int64) *Release {
 	return h.Newest(func(r *Release) bool { return r.Number == n })
 }
 
-// Pending returns a release whose snapshots are still being taken, or nil.
+// Pending returns a release whose snapshots must be taken before anything else happens, or nil.
 func (h *History) Pending() *Release {
-	return h.Newest(func(r *Release) bool { return len(r.Data.In(storage.ClaimPending)) > 0 })
+	return h.Newest(func(r *Release) bool {
+		awaitsDirectories := r.Data.DirectoriesAre(storage.ClaimPending) && !r.Data.Directories.Background
+		return awaitsDirectories || len(r.Data.In(storage.ClaimPending)) > 0
+	})
+}
+
+// PendingDirectories returns a release whose directories are being saved, also in the background, or nil.
+func (h *History) PendingDirectories() *Release {
+	return h.Newest(func(r *Release) bool { return r.Data.DirectoriesAre(storage.ClaimPending) })
 }
 
 // Add appends a project's next release and returns it. It invalidates pointers to other releases.

@@ -3,6 +3,8 @@ package release
 import (
 	"slices"
 	"strings"
+
+	"github.com/skein-dev/skein/agent/object/storage"
 )
 
 // A ServiceState is what a release has done to a service. Users see these values.
@@ -213,6 +215,9 @@ func (h *History) Activity() string {
 		return h.Run.Activity()
 	}
 
+	if pending.Data.DirectoriesAre(storage.ClaimPending) {
+		return "waiting for a snapshot of the directories"
+	}
 	for _, claim := range pending.Data.Claims {
 		if claim.Problem != "" {
 			return "waiting for a snapshot of the volumes: " + claim.Problem

@@ -213,6 +213,8 @@ type Problem struct {
 	Service string `json:"service,omitempty"`
 	Message string `json:"message"`
 	Hint    string `json:"hint,omitempty"`
+	// NoSnapshot means that the release has changed nothing, and could continue without a snapshot.
+	NoSnapshot bool `json:"noSnapshot,omitempty"`
 }
 
 // Recurs reports whether another trial would pause the project only to end in the same way. p may be nil.

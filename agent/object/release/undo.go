@@ -31,6 +31,8 @@ type Undo struct {
 	Revision string `json:"revision,omitempty"`
 	// Claims return to their snapshots. If there are any, the undo keeps the Pods stopped.
 	Claims []storage.ReleaseClaim `json:"claims,omitempty"`
+	// Directories return to their snapshot too, if it is not nil.
+	Directories *UndoDirectories `json:"directories,omitempty"`
 	// Overlaid is true if a trial has discarded an Overlay. That counts as data that returns.
 	Overlaid bool `json:"overlaid,omitempty"`
 	// Kept lists the other writable claims. They keep their data.
@@ -57,11 +59,24 @@ type Undo struct {
 	SetAsideUntil time.Time `json:"setAsideUntil,omitzero"`
 }
 
+// UndoDirectories lists the host paths and directory volumes that an undo reverts.
+type UndoDirectories struct {
+	Snapshot string   `json:"snapshot"` // ID
+	Names    []string `json:"names"`
+	Reverted bool     `json:"reverted,omitempty"` // all their files have returned
+}
+
 // WithData reports whether the undo returns to earlier data.
-func (u *Undo) WithData() bool { return len(u.Claims) > 0 || u.Overlaid }
+func (u *Undo) WithData() bool { return len(u.Claims) > 0 || u.Directories != nil || u.Overlaid }
+
+// RevertsDirectories reports whether the undo has yet to complete the revert of directories.
+func (u *Undo) RevertsDirectories() bool { return u.Directories != nil && !u.Directories.Reverted }
 
 // Reverts reports whether the undo reverts a claim.
 func (u *Undo) Reverts(claim string) bool {
+	if u.Directories != nil && slices.Contains(u.Directories.Names, claim) {
+		return true
+	}
 	return slices.ContainsFunc(u.Claims, func(c storage.ReleaseClaim) bool { return c.Claim == claim })
 }
 
@@ -71,6 +86,8 @@ func (u *Undo) Stuck() bool { return u.Problem != "" }
 // Step describes what the undo is doing.
 func (u *Undo) Step() string {
 	switch {
+	case u.Stuck() && u.RevertsDirectories():
+		return "cannot revert the directories: " + u.Problem
 	case u.Stuck():
 		return "cannot restore the objects: " + u.Problem
 	case u.Waiting != "":

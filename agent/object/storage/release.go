@@ -44,6 +44,9 @@ type ReleaseSnapshotRequest struct {
 	Request   string // as in Snapshot
 	// Final fails the claims instead of waiting or trying again. A running attempt stays pending.
 	Final bool
+	// Partner makes the nodes wait for CutPartner at each CutStage. A pending claim then has the ID of the
+	// snapshot, once that has begun.
+	Partner bool
 }
 
 // An UndoRevertRequest asks for one revert of several claims, each to its own snapshot. Either all

@@ -135,6 +135,15 @@ const (
 	CutPaused   CutStage = "paused"   // writes wait
 )
 
+// CutPartner is the name under which the leader takes part in a joint cut. No node can have it.
+const CutPartner = "(directories)"
+
+// TimeName returns the name of a snapshot that is derived from its time.
+func TimeName(at time.Time) string { return at.UTC().Format("20060102-150405") }
+
+// SetAsideName returns the name of the snapshot with the data before a revert.
+func SetAsideName(at time.Time) string { return "before-revert-" + TimeName(at) }
+
 // An Outcome is a primary's report that it has carried out a NodeCut or a NodeRevert.
 type Outcome struct {
 	ID      string

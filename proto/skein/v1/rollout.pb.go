@@ -7,11 +7,12 @@
 package skeinv1
 
 import (
-	protoreflect "google.golang.org/protobuf/reflect/protoreflect"
-	protoimpl "google.golang.org/protobuf/runtime/protoimpl"
 	reflect "reflect"
 	sync "sync"
 	unsafe "unsafe"
+
+	protoreflect "google.golang.org/protobuf/reflect/protoreflect"
+	protoimpl "google.golang.org/protobuf/runtime/protoimpl"
 )
 
 const (
@@ -1188,11 +1189,13 @@ type ReleaseInfo struct {
 	Services  []*ReleaseService      `protobuf:"bytes,9,rep,name=services,proto3" json:"services,omitempty"`                     // empty unless the leader has run the release
 	Summary   string                 `protobuf:"bytes,10,opt,name=summary,proto3" json:"summary,omitempty"`                      // names the services that were rolled back, kept or left untouched
 	// Why its data is kept, such as "first-of-day". With "user", data_until is in the year 9999.
-	DataKeptAs    string `protobuf:"bytes,11,opt,name=data_kept_as,json=dataKeptAs,proto3" json:"data_kept_as,omitempty"`
-	Verdict       string `protobuf:"bytes,12,opt,name=verdict,proto3" json:"verdict,omitempty"` // of its trial, if it had one; see TrialProgress
-	Problem       string `protobuf:"bytes,13,opt,name=problem,proto3" json:"problem,omitempty"` // why the trial did not pass
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	DataKeptAs        string            `protobuf:"bytes,11,opt,name=data_kept_as,json=dataKeptAs,proto3" json:"data_kept_as,omitempty"`
+	Verdict           string            `protobuf:"bytes,12,opt,name=verdict,proto3" json:"verdict,omitempty"`                                                                                                                        // of its trial, if it had one; see TrialProgress
+	Problem           string            `protobuf:"bytes,13,opt,name=problem,proto3" json:"problem,omitempty"`                                                                                                                        // why the trial did not pass
+	SavedDirectories  []string          `protobuf:"bytes,14,rep,name=saved_directories,json=savedDirectories,proto3" json:"saved_directories,omitempty"`                                                                              // that are in the snapshot of its data, such as ./data
+	DirectoryProblems map[string]string `protobuf:"bytes,15,rep,name=directory_problems,json=directoryProblems,proto3" json:"directory_problems,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"` // why others are not, if that needs a report
+	unknownFields     protoimpl.UnknownFields
+	sizeCache         protoimpl.SizeCache
 }
 
 func (x *ReleaseInfo) Reset() {
@@ -1316,6 +1319,20 @@ func (x *ReleaseInfo) GetProblem() string {
 	return ""
 }
 
+func (x *ReleaseInfo) GetSavedDirectories() []string {
+	if x != nil {
+		return x.SavedDirectories
+	}
+	return nil
+}
+
+func (x *ReleaseInfo) GetDirectoryProblems() map[string]string {
+	if x != nil {
+		return x.DirectoryProblems
+	}
+	return nil
+}
+
 type ReleaseImage struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Service       string                 `protobuf:"bytes,1,opt,name=service,proto3" json:"service,omitempty"`
@@ -1383,11 +1400,12 @@ type UndoReleaseRequest struct {
 	To         int64                  `protobuf:"varint,3,opt,name=to,proto3" json:"to,omitempty"`                // 0 means the previous good release or revision
 	Data       bool                   `protobuf:"varint,4,opt,name=data,proto3" json:"data,omitempty"`
 	// The preview that the user has confirmed. Without it, the call changes nothing.
-	Confirmed     *UndoPlan `protobuf:"bytes,5,opt,name=confirmed,proto3" json:"confirmed,omitempty"`
-	Id            string    `protobuf:"bytes,6,opt,name=id,proto3" json:"id,omitempty"`            // requests with the same ID start only one undo
-	Discard       bool      `protobuf:"varint,7,opt,name=discard,proto3" json:"discard,omitempty"` // do not keep the newer data; requires data
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Confirmed        *UndoPlan `protobuf:"bytes,5,opt,name=confirmed,proto3" json:"confirmed,omitempty"`
+	Id               string    `protobuf:"bytes,6,opt,name=id,proto3" json:"id,omitempty"`                                                      // requests with the same ID start only one undo
+	Discard          bool      `protobuf:"varint,7,opt,name=discard,proto3" json:"discard,omitempty"`                                           // do not keep the newer data; requires data
+	AllowDirectories bool      `protobuf:"varint,8,opt,name=allow_directories,json=allowDirectories,proto3" json:"allow_directories,omitempty"` // the client shows UndoPlan.directories; otherwise none is reverted
+	unknownFields    protoimpl.UnknownFields
+	sizeCache        protoimpl.SizeCache
 }
 
 func (x *UndoReleaseRequest) Reset() {
@@ -1469,6 +1487,13 @@ func (x *UndoReleaseRequest) GetDiscard() bool {
 	return false
 }
 
+func (x *UndoReleaseRequest) GetAllowDirectories() bool {
+	if x != nil {
+		return x.AllowDirectories
+	}
+	return false
+}
+
 // UndoPlan describes the effects of an undo.
 type UndoPlan struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
@@ -1478,14 +1503,16 @@ type UndoPlan struct {
 	Changes []*Applied             `protobuf:"bytes,4,rep,name=changes,proto3" json:"changes,omitempty"`
 	HasData bool                   `protobuf:"varint,5,opt,name=has_data,json=hasData,proto3" json:"has_data,omitempty"` // an undo without data could have included it
 	// These fields are set for an undo with data.
-	Claims             []string          `protobuf:"bytes,6,rep,name=claims,proto3" json:"claims,omitempty"`                                                                          // that return to their snapshots
-	Kept               []string          `protobuf:"bytes,7,rep,name=kept,proto3" json:"kept,omitempty"`                                                                              // claims and host paths that keep their data
-	SnapshotAt         int64             `protobuf:"varint,8,opt,name=snapshot_at,json=snapshotAt,proto3" json:"snapshot_at,omitempty"`                                               // in Unix seconds
-	Bytes              int64             `protobuf:"varint,9,opt,name=bytes,proto3" json:"bytes,omitempty"`                                                                           // that are set aside
-	Pods               []string          `protobuf:"bytes,10,rep,name=pods,proto3" json:"pods,omitempty"`                                                                             // that stop
-	Moves              map[string]string `protobuf:"bytes,11,rep,name=moves,proto3" json:"moves,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"` // the nodes to which claims move for their snapshots
-	Discards           bool              `protobuf:"varint,15,opt,name=discards,proto3" json:"discards,omitempty"`                                                                    // the newer data is not kept
-	DiscardedSnapshots []string          `protobuf:"bytes,16,rep,name=discarded_snapshots,json=discardedSnapshots,proto3" json:"discarded_snapshots,omitempty"`                       // newer ones, which are deleted with that data
+	Claims             []string            `protobuf:"bytes,6,rep,name=claims,proto3" json:"claims,omitempty"`                                                                                                         // that return to their snapshots
+	Kept               []string            `protobuf:"bytes,7,rep,name=kept,proto3" json:"kept,omitempty"`                                                                                                             // claims and host paths that keep their data
+	SnapshotAt         int64               `protobuf:"varint,8,opt,name=snapshot_at,json=snapshotAt,proto3" json:"snapshot_at,omitempty"`                                                                              // in Unix seconds
+	Bytes              int64               `protobuf:"varint,9,opt,name=bytes,proto3" json:"bytes,omitempty"`                                                                                                          // that are set aside
+	Pods               []string            `protobuf:"bytes,10,rep,name=pods,proto3" json:"pods,omitempty"`                                                                                                            // that stop
+	Moves              map[string]string   `protobuf:"bytes,11,rep,name=moves,proto3" json:"moves,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`                                // the nodes to which claims move for their snapshots
+	Discards           bool                `protobuf:"varint,15,opt,name=discards,proto3" json:"discards,omitempty"`                                                                                                   // the newer data is not kept
+	DiscardedSnapshots []string            `protobuf:"bytes,16,rep,name=discarded_snapshots,json=discardedSnapshots,proto3" json:"discarded_snapshots,omitempty"`                                                      // newer ones, which are deleted with that data
+	Directories        []*DirectoryChanges `protobuf:"bytes,17,rep,name=directories,proto3" json:"directories,omitempty"`                                                                                              // that return to their snapshots
+	KeptReasons        map[string]string   `protobuf:"bytes,18,rep,name=kept_reasons,json=keptReasons,proto3" json:"kept_reasons,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"` // why an element of kept cannot return
 	// These fields are set with and without data.
 	Variables     []string `protobuf:"bytes,12,rep,name=variables,proto3" json:"variables,omitempty"` // names of those that go back
 	Files         []string `protobuf:"bytes,13,rep,name=files,proto3" json:"files,omitempty"`         // local files and directories that go back
@@ -1611,6 +1638,20 @@ func (x *UndoPlan) GetDiscards() bool {
 func (x *UndoPlan) GetDiscardedSnapshots() []string {
 	if x != nil {
 		return x.DiscardedSnapshots
+	}
+	return nil
+}
+
+func (x *UndoPlan) GetDirectories() []*DirectoryChanges {
+	if x != nil {
+		return x.Directories
+	}
+	return nil
+}
+
+func (x *UndoPlan) GetKeptReasons() map[string]string {
+	if x != nil {
+		return x.KeptReasons
 	}
 	return nil
 }
@@ -1940,7 +1981,7 @@ type UpdateCoverage struct {
 	Trial           bool                   `protobuf:"varint,2,opt,name=trial,proto3" json:"trial,omitempty"`                                           // otherwise it is an ordinary release, which reverts no data
 	Unisolated      bool                   `protobuf:"varint,3,opt,name=unisolated,proto3" json:"unisolated,omitempty"`                                 // as in TrialOptions
 	SavedClaims     []string               `protobuf:"bytes,4,rep,name=saved_claims,json=savedClaims,proto3" json:"saved_claims,omitempty"`             // return to their snapshots
-	DirectoryClaims []string               `protobuf:"bytes,5,rep,name=directory_claims,json=directoryClaims,proto3" json:"directory_claims,omitempty"` // have no snapshots
+	DirectoryClaims []string               `protobuf:"bytes,5,rep,name=directory_claims,json=directoryClaims,proto3" json:"directory_claims,omitempty"` // that are not mirrored
 	HostPaths       []string               `protobuf:"bytes,6,rep,name=host_paths,json=hostPaths,proto3" json:"host_paths,omitempty"`                   // that are writable
 	NewClaims       []string               `protobuf:"bytes,7,rep,name=new_claims,json=newClaims,proto3" json:"new_claims,omitempty"`                   // have no volume yet, so their kind is unknown
 	Sites           []string               `protobuf:"bytes,8,rep,name=sites,proto3" json:"sites,omitempty"`                                            // whose pages are requested
@@ -1948,8 +1989,12 @@ type UpdateCoverage struct {
 	HealthChecks    []string               `protobuf:"bytes,10,rep,name=health_checks,json=healthChecks,proto3" json:"health_checks,omitempty"`         // the services that have one
 	Scheduled       []string               `protobuf:"bytes,11,rep,name=scheduled,proto3" json:"scheduled,omitempty"`                                   // tasks, which are not checked
 	Neighbors       []string               `protobuf:"bytes,12,rep,name=neighbors,proto3" json:"neighbors,omitempty"`                                   // servers in other projects to which it has had connections
-	unknownFields   protoimpl.UnknownFields
-	sizeCache       protoimpl.SizeCache
+	// Those of directory_claims and host_paths that get a snapshot, to which a confirmed undo can return.
+	SavedDirectories   []string          `protobuf:"bytes,13,rep,name=saved_directories,json=savedDirectories,proto3" json:"saved_directories,omitempty"`
+	DirectoryProblems  map[string]string `protobuf:"bytes,14,rep,name=directory_problems,json=directoryProblems,proto3" json:"directory_problems,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"` // why others get none, if that needs a report
+	DirectorySnapshots bool              `protobuf:"varint,15,opt,name=directory_snapshots,json=directorySnapshots,proto3" json:"directory_snapshots,omitempty"`                                                                       // the cluster takes snapshots of directories, so new_claims get one
+	unknownFields      protoimpl.UnknownFields
+	sizeCache          protoimpl.SizeCache
 }
 
 func (x *UpdateCoverage) Reset() {
@@ -2064,6 +2109,27 @@ func (x *UpdateCoverage) GetNeighbors() []string {
 		return x.Neighbors
 	}
 	return nil
+}
+
+func (x *UpdateCoverage) GetSavedDirectories() []string {
+	if x != nil {
+		return x.SavedDirectories
+	}
+	return nil
+}
+
+func (x *UpdateCoverage) GetDirectoryProblems() map[string]string {
+	if x != nil {
+		return x.DirectoryProblems
+	}
+	return nil
+}
+
+func (x *UpdateCoverage) GetDirectorySnapshots() bool {
+	if x != nil {
+		return x.DirectorySnapshots
+	}
+	return false
 }
 
 // TrialOptions configures a trial. Zero selects the default.
@@ -2470,23 +2536,25 @@ func (x *SubmitReleaseResponse) GetCoverage() *UpdateCoverage {
 
 // A ReleasePlan describes the effects of a release. Services are in the order of their updates.
 type ReleasePlan struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Images        []*ImageChange         `protobuf:"bytes,1,rep,name=images,proto3" json:"images,omitempty"`
-	Migrations    []string               `protobuf:"bytes,2,rep,name=migrations,proto3" json:"migrations,omitempty"` // services that run once
-	Starts        []string               `protobuf:"bytes,3,rep,name=starts,proto3" json:"starts,omitempty"`
-	Restarts      []string               `protobuf:"bytes,4,rep,name=restarts,proto3" json:"restarts,omitempty"`
-	Updates       []string               `protobuf:"bytes,5,rep,name=updates,proto3" json:"updates,omitempty"` // services that change without a restart
-	Removes       []string               `protobuf:"bytes,6,rep,name=removes,proto3" json:"removes,omitempty"`
-	StoppedFiles  []string               `protobuf:"bytes,7,rep,name=stopped_files,json=stoppedFiles,proto3" json:"stopped_files,omitempty"`     // written while their services are stopped
-	LiveFiles     []string               `protobuf:"bytes,8,rep,name=live_files,json=liveFiles,proto3" json:"live_files,omitempty"`              // written while their services run
-	SavedClaims   []string               `protobuf:"bytes,9,rep,name=saved_claims,json=savedClaims,proto3" json:"saved_claims,omitempty"`        // get a snapshot
-	UnsavedClaims []string               `protobuf:"bytes,10,rep,name=unsaved_claims,json=unsavedClaims,proto3" json:"unsaved_claims,omitempty"` // get none, which prevents an undo with data
-	ForeignData   []string               `protobuf:"bytes,11,rep,name=foreign_data,json=foreignData,proto3" json:"foreign_data,omitempty"`       // claims and host paths that an undo with data leaves as they are
-	Trial         bool                   `protobuf:"varint,12,opt,name=trial,proto3" json:"trial,omitempty"`                                     // the release runs as a trial
-	Rehearsed     []string               `protobuf:"bytes,13,rep,name=rehearsed,proto3" json:"rehearsed,omitempty"`                              // host paths and claims that the trial protects with an overlay
-	Unisolated    bool                   `protobuf:"varint,14,opt,name=unisolated,proto3" json:"unisolated,omitempty"`                           // as in TrialOptions; also set if that makes it an ordinary release
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	state             protoimpl.MessageState `protogen:"open.v1"`
+	Images            []*ImageChange         `protobuf:"bytes,1,rep,name=images,proto3" json:"images,omitempty"`
+	Migrations        []string               `protobuf:"bytes,2,rep,name=migrations,proto3" json:"migrations,omitempty"` // services that run once
+	Starts            []string               `protobuf:"bytes,3,rep,name=starts,proto3" json:"starts,omitempty"`
+	Restarts          []string               `protobuf:"bytes,4,rep,name=restarts,proto3" json:"restarts,omitempty"`
+	Updates           []string               `protobuf:"bytes,5,rep,name=updates,proto3" json:"updates,omitempty"` // services that change without a restart
+	Removes           []string               `protobuf:"bytes,6,rep,name=removes,proto3" json:"removes,omitempty"`
+	StoppedFiles      []string               `protobuf:"bytes,7,rep,name=stopped_files,json=stoppedFiles,proto3" json:"stopped_files,omitempty"`                                                                                           // written while their services are stopped
+	LiveFiles         []string               `protobuf:"bytes,8,rep,name=live_files,json=liveFiles,proto3" json:"live_files,omitempty"`                                                                                                    // written while their services run
+	SavedClaims       []string               `protobuf:"bytes,9,rep,name=saved_claims,json=savedClaims,proto3" json:"saved_claims,omitempty"`                                                                                              // get a snapshot
+	UnsavedClaims     []string               `protobuf:"bytes,10,rep,name=unsaved_claims,json=unsavedClaims,proto3" json:"unsaved_claims,omitempty"`                                                                                       // get none, which prevents an undo with data
+	ForeignData       []string               `protobuf:"bytes,11,rep,name=foreign_data,json=foreignData,proto3" json:"foreign_data,omitempty"`                                                                                             // claims and host paths that an undo with data leaves as they are
+	Trial             bool                   `protobuf:"varint,12,opt,name=trial,proto3" json:"trial,omitempty"`                                                                                                                           // the release runs as a trial
+	Rehearsed         []string               `protobuf:"bytes,13,rep,name=rehearsed,proto3" json:"rehearsed,omitempty"`                                                                                                                    // host paths and claims that the trial protects with an overlay
+	Unisolated        bool                   `protobuf:"varint,14,opt,name=unisolated,proto3" json:"unisolated,omitempty"`                                                                                                                 // as in TrialOptions; also set if that makes it an ordinary release
+	SavedDirectories  []string               `protobuf:"bytes,15,rep,name=saved_directories,json=savedDirectories,proto3" json:"saved_directories,omitempty"`                                                                              // host paths and directory volumes that get a snapshot
+	DirectoryProblems map[string]string      `protobuf:"bytes,16,rep,name=directory_problems,json=directoryProblems,proto3" json:"directory_problems,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"` // why elements of foreign_data get none, if that needs a report
+	unknownFields     protoimpl.UnknownFields
+	sizeCache         protoimpl.SizeCache
 }
 
 func (x *ReleasePlan) Reset() {
@@ -2615,6 +2683,20 @@ func (x *ReleasePlan) GetUnisolated() bool {
 		return x.Unisolated
 	}
 	return false
+}
+
+func (x *ReleasePlan) GetSavedDirectories() []string {
+	if x != nil {
+		return x.SavedDirectories
+	}
+	return nil
+}
+
+func (x *ReleasePlan) GetDirectoryProblems() map[string]string {
+	if x != nil {
+		return x.DirectoryProblems
+	}
+	return nil
 }
 
 type ImageChange struct {
@@ -3110,7 +3192,8 @@ type ReleaseFailure struct {
 	// A failed release may have changed data, which stays as it is.
 	DataWarning   string `protobuf:"bytes,4,opt,name=data_warning,json=dataWarning,proto3" json:"data_warning,omitempty"`
 	DataHint      string `protobuf:"bytes,5,opt,name=data_hint,json=dataHint,proto3" json:"data_hint,omitempty"`
-	Irreversible  bool   `protobuf:"varint,6,opt,name=irreversible,proto3" json:"irreversible,omitempty"` // the earlier images could damage the present data
+	Irreversible  bool   `protobuf:"varint,6,opt,name=irreversible,proto3" json:"irreversible,omitempty"`               // the earlier images could damage the present data
+	NoSnapshot    bool   `protobuf:"varint,7,opt,name=no_snapshot,json=noSnapshot,proto3" json:"no_snapshot,omitempty"` // it has changed nothing, and allow_no_snapshot would let it continue
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3183,6 +3266,13 @@ func (x *ReleaseFailure) GetDataHint() string {
 func (x *ReleaseFailure) GetIrreversible() bool {
 	if x != nil {
 		return x.Irreversible
+	}
+	return false
+}
+
+func (x *ReleaseFailure) GetNoSnapshot() bool {
+	if x != nil {
+		return x.NoSnapshot
 	}
 	return false
 }
@@ -3288,7 +3378,7 @@ var File_skein_v1_rollout_proto protoreflect.FileDescriptor
 
 const file_skein_v1_rollout_proto_rawDesc = "" +
 	"\n" +
-	"\x16skein/v1/rollout.proto\x12\bskein.v1\x1a\x16skein/v1/cluster.proto\x1a\x1bskein/v1/releasefiles.proto\"8\n" +
+	"\x16skein/v1/rollout.proto\x12\bskein.v1\x1a\x16skein/v1/cluster.proto\x1a skein/v1/directorysnapshot.proto\x1a\x1bskein/v1/releasefiles.proto\"8\n" +
 	"\x18ListShownWarningsRequest\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\"5\n" +
 	"\x19ListShownWarningsResponse\x12\x18\n" +
@@ -3359,7 +3449,7 @@ const file_skein_v1_rollout_proto_rawDesc = "" +
 	"\bservices\x18\x03 \x03(\tR\bservices\x12\x1d\n" +
 	"\n" +
 	"install_at\x18\x04 \x01(\x03R\tinstallAt\x12\x18\n" +
-	"\asummary\x18\x05 \x01(\tR\asummary\"\x9d\x03\n" +
+	"\asummary\x18\x05 \x01(\tR\asummary\"\xed\x04\n" +
 	"\vReleaseInfo\x12\x16\n" +
 	"\x06number\x18\x01 \x01(\x03R\x06number\x12\x0e\n" +
 	"\x02at\x18\x02 \x01(\x03R\x02at\x12\x12\n" +
@@ -3376,11 +3466,16 @@ const file_skein_v1_rollout_proto_rawDesc = "" +
 	"\fdata_kept_as\x18\v \x01(\tR\n" +
 	"dataKeptAs\x12\x18\n" +
 	"\averdict\x18\f \x01(\tR\averdict\x12\x18\n" +
-	"\aproblem\x18\r \x01(\tR\aproblem\"^\n" +
+	"\aproblem\x18\r \x01(\tR\aproblem\x12+\n" +
+	"\x11saved_directories\x18\x0e \x03(\tR\x10savedDirectories\x12[\n" +
+	"\x12directory_problems\x18\x0f \x03(\v2,.skein.v1.ReleaseInfo.DirectoryProblemsEntryR\x11directoryProblems\x1aD\n" +
+	"\x16DirectoryProblemsEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"^\n" +
 	"\fReleaseImage\x12\x18\n" +
 	"\aservice\x18\x01 \x01(\tR\aservice\x12\x1c\n" +
 	"\treference\x18\x02 \x01(\tR\treference\x12\x16\n" +
-	"\x06digest\x18\x03 \x01(\tR\x06digest\"\xd2\x01\n" +
+	"\x06digest\x18\x03 \x01(\tR\x06digest\"\xff\x01\n" +
 	"\x12UndoReleaseRequest\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x1e\n" +
 	"\n" +
@@ -3390,7 +3485,8 @@ const file_skein_v1_rollout_proto_rawDesc = "" +
 	"\x04data\x18\x04 \x01(\bR\x04data\x120\n" +
 	"\tconfirmed\x18\x05 \x01(\v2\x12.skein.v1.UndoPlanR\tconfirmed\x12\x0e\n" +
 	"\x02id\x18\x06 \x01(\tR\x02id\x12\x18\n" +
-	"\adiscard\x18\a \x01(\bR\adiscard\"\xa6\x04\n" +
+	"\adiscard\x18\a \x01(\bR\adiscard\x12+\n" +
+	"\x11allow_directories\x18\b \x01(\bR\x10allowDirectories\"\xec\x05\n" +
 	"\bUndoPlan\x12\x12\n" +
 	"\x04from\x18\x01 \x01(\x03R\x04from\x12\x0e\n" +
 	"\x02to\x18\x02 \x01(\x03R\x02to\x12+\n" +
@@ -3406,12 +3502,17 @@ const file_skein_v1_rollout_proto_rawDesc = "" +
 	" \x03(\tR\x04pods\x123\n" +
 	"\x05moves\x18\v \x03(\v2\x1d.skein.v1.UndoPlan.MovesEntryR\x05moves\x12\x1a\n" +
 	"\bdiscards\x18\x0f \x01(\bR\bdiscards\x12/\n" +
-	"\x13discarded_snapshots\x18\x10 \x03(\tR\x12discardedSnapshots\x12\x1c\n" +
+	"\x13discarded_snapshots\x18\x10 \x03(\tR\x12discardedSnapshots\x12<\n" +
+	"\vdirectories\x18\x11 \x03(\v2\x1a.skein.v1.DirectoryChangesR\vdirectories\x12F\n" +
+	"\fkept_reasons\x18\x12 \x03(\v2#.skein.v1.UndoPlan.KeptReasonsEntryR\vkeptReasons\x12\x1c\n" +
 	"\tvariables\x18\f \x03(\tR\tvariables\x12\x14\n" +
 	"\x05files\x18\r \x03(\tR\x05files\x12\x1a\n" +
 	"\bwarnings\x18\x0e \x03(\tR\bwarnings\x1a8\n" +
 	"\n" +
 	"MovesEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\x1a>\n" +
+	"\x10KeptReasonsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\x7f\n" +
 	"\x10AwaitUndoRequest\x12\x1c\n" +
@@ -3444,7 +3545,7 @@ const file_skein_v1_rollout_proto_rawDesc = "" +
 	"\x04base\x18\v \x01(\tR\x04base\x122\n" +
 	"\bcoverage\x18\f \x01(\v2\x16.skein.v1.TrialOptionsR\bcoverage\x12*\n" +
 	"\x11allow_no_snapshot\x18\r \x01(\bR\x0fallowNoSnapshot\x12\x17\n" +
-	"\aone_off\x18\x0e \x01(\bR\x06oneOff\"\x82\x03\n" +
+	"\aone_off\x18\x0e \x01(\bR\x06oneOff\"\x86\x05\n" +
 	"\x0eUpdateCoverage\x12\x18\n" +
 	"\arefusal\x18\x01 \x01(\tR\arefusal\x12\x14\n" +
 	"\x05trial\x18\x02 \x01(\bR\x05trial\x12\x1e\n" +
@@ -3463,7 +3564,13 @@ const file_skein_v1_rollout_proto_rawDesc = "" +
 	"\rhealth_checks\x18\n" +
 	" \x03(\tR\fhealthChecks\x12\x1c\n" +
 	"\tscheduled\x18\v \x03(\tR\tscheduled\x12\x1c\n" +
-	"\tneighbors\x18\f \x03(\tR\tneighbors\"\xeb\x01\n" +
+	"\tneighbors\x18\f \x03(\tR\tneighbors\x12+\n" +
+	"\x11saved_directories\x18\r \x03(\tR\x10savedDirectories\x12^\n" +
+	"\x12directory_problems\x18\x0e \x03(\v2/.skein.v1.UpdateCoverage.DirectoryProblemsEntryR\x11directoryProblems\x12/\n" +
+	"\x13directory_snapshots\x18\x0f \x01(\bR\x12directorySnapshots\x1aD\n" +
+	"\x16DirectoryProblemsEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xeb\x01\n" +
 	"\fTrialOptions\x12\x1b\n" +
 	"\tsettle_ms\x18\x01 \x01(\x03R\bsettleMs\x12\x1f\n" +
 	"\vdeadline_ms\x18\x02 \x01(\x03R\n" +
@@ -3506,7 +3613,7 @@ const file_skein_v1_rollout_proto_rawDesc = "" +
 	"base_moved\x18\a \x01(\bR\tbaseMoved\x12\x1f\n" +
 	"\vown_changes\x18\b \x01(\bR\n" +
 	"ownChanges\x124\n" +
-	"\bcoverage\x18\t \x01(\v2\x18.skein.v1.UpdateCoverageR\bcoverage\"\xc9\x03\n" +
+	"\bcoverage\x18\t \x01(\v2\x18.skein.v1.UpdateCoverageR\bcoverage\"\x99\x05\n" +
 	"\vReleasePlan\x12-\n" +
 	"\x06images\x18\x01 \x03(\v2\x15.skein.v1.ImageChangeR\x06images\x12\x1e\n" +
 	"\n" +
@@ -3527,7 +3634,12 @@ const file_skein_v1_rollout_proto_rawDesc = "" +
 	"\trehearsed\x18\r \x03(\tR\trehearsed\x12\x1e\n" +
 	"\n" +
 	"unisolated\x18\x0e \x01(\bR\n" +
-	"unisolated\"K\n" +
+	"unisolated\x12+\n" +
+	"\x11saved_directories\x18\x0f \x03(\tR\x10savedDirectories\x12[\n" +
+	"\x12directory_problems\x18\x10 \x03(\v2,.skein.v1.ReleasePlan.DirectoryProblemsEntryR\x11directoryProblems\x1aD\n" +
+	"\x16DirectoryProblemsEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"K\n" +
 	"\vImageChange\x12\x18\n" +
 	"\aservice\x18\x01 \x01(\tR\aservice\x12\x12\n" +
 	"\x04from\x18\x02 \x01(\tR\x04from\x12\x0e\n" +
@@ -3567,14 +3679,16 @@ const file_skein_v1_rollout_proto_rawDesc = "" +
 	"\fFileProgress\x12\x14\n" +
 	"\x05claim\x18\x01 \x01(\tR\x05claim\x12\x18\n" +
 	"\awritten\x18\x02 \x01(\x05R\awritten\x12\x1a\n" +
-	"\bconflict\x18\x03 \x01(\bR\bconflict\"\xd1\x01\n" +
+	"\bconflict\x18\x03 \x01(\bR\bconflict\"\xf2\x01\n" +
 	"\x0eReleaseFailure\x12\x18\n" +
 	"\amessage\x18\x01 \x01(\tR\amessage\x12'\n" +
 	"\x04info\x18\x02 \x01(\v2\x13.skein.v1.ErrorInfoR\x04info\x12\x18\n" +
 	"\aservice\x18\x03 \x01(\tR\aservice\x12!\n" +
 	"\fdata_warning\x18\x04 \x01(\tR\vdataWarning\x12\x1b\n" +
 	"\tdata_hint\x18\x05 \x01(\tR\bdataHint\x12\"\n" +
-	"\firreversible\x18\x06 \x01(\bR\firreversible\"D\n" +
+	"\firreversible\x18\x06 \x01(\bR\firreversible\x12\x1f\n" +
+	"\vno_snapshot\x18\a \x01(\bR\n" +
+	"noSnapshot\"D\n" +
 	"\x14CancelReleaseRequest\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x0e\n" +
 	"\x02id\x18\x02 \x01(\tR\x02id\"1\n" +
@@ -3626,67 +3740,75 @@ func file_skein_v1_rollout_proto_rawDescGZIP() []byte {
 	return file_skein_v1_rollout_proto_rawDescData
 }
 
-var file_skein_v1_rollout_proto_enumTypes = make([]protoimpl.EnumInfo, 3)
-var file_skein_v1_rollout_proto_msgTypes = make([]protoimpl.MessageInfo, 39)
-var file_skein_v1_rollout_proto_goTypes = []any{
-	(RolloutChange)(0),                  // 0: skein.v1.RolloutChange
-	(ReleaseStep)(0),                    // 1: skein.v1.ReleaseStep
-	(ReleaseOutcome)(0),                 // 2: skein.v1.ReleaseOutcome
-	(*ListShownWarningsRequest)(nil),    // 3: skein.v1.ListShownWarningsRequest
-	(*ListShownWarningsResponse)(nil),   // 4: skein.v1.ListShownWarningsResponse
-	(*RecordShownWarningsRequest)(nil),  // 5: skein.v1.RecordShownWarningsRequest
-	(*RecordShownWarningsResponse)(nil), // 6: skein.v1.RecordShownWarningsResponse
-	(*RolloutStatusRequest)(nil),        // 7: skein.v1.RolloutStatusRequest
-	(*RolloutStatusResponse)(nil),       // 8: skein.v1.RolloutStatusResponse
-	(*RolloutHistoryRequest)(nil),       // 9: skein.v1.RolloutHistoryRequest
-	(*RolloutHistoryResponse)(nil),      // 10: skein.v1.RolloutHistoryResponse
-	(*ChangeRolloutRequest)(nil),        // 11: skein.v1.ChangeRolloutRequest
-	(*ChangeRolloutResponse)(nil),       // 12: skein.v1.ChangeRolloutResponse
-	(*GitCommit)(nil),                   // 13: skein.v1.GitCommit
-	(*RecordReleaseRequest)(nil),        // 14: skein.v1.RecordReleaseRequest
-	(*RecordReleaseResponse)(nil),       // 15: skein.v1.RecordReleaseResponse
-	(*ListReleasesRequest)(nil),         // 16: skein.v1.ListReleasesRequest
-	(*ListReleasesResponse)(nil),        // 17: skein.v1.ListReleasesResponse
-	(*UpdateInfo)(nil),                  // 18: skein.v1.UpdateInfo
-	(*ReleaseInfo)(nil),                 // 19: skein.v1.ReleaseInfo
-	(*ReleaseImage)(nil),                // 20: skein.v1.ReleaseImage
-	(*UndoReleaseRequest)(nil),          // 21: skein.v1.UndoReleaseRequest
-	(*UndoPlan)(nil),                    // 22: skein.v1.UndoPlan
-	(*AwaitUndoRequest)(nil),            // 23: skein.v1.AwaitUndoRequest
-	(*AwaitUndoResponse)(nil),           // 24: skein.v1.AwaitUndoResponse
-	(*SubmitReleaseRequest)(nil),        // 25: skein.v1.SubmitReleaseRequest
-	(*UpdateCoverage)(nil),              // 26: skein.v1.UpdateCoverage
-	(*TrialOptions)(nil),                // 27: skein.v1.TrialOptions
-	(*TrialProgress)(nil),               // 28: skein.v1.TrialProgress
-	(*ServiceDependency)(nil),           // 29: skein.v1.ServiceDependency
-	(*SubmitReleaseResponse)(nil),       // 30: skein.v1.SubmitReleaseResponse
-	(*ReleasePlan)(nil),                 // 31: skein.v1.ReleasePlan
-	(*ImageChange)(nil),                 // 32: skein.v1.ImageChange
-	(*InstallUpdateRequest)(nil),        // 33: skein.v1.InstallUpdateRequest
-	(*WatchReleaseRequest)(nil),         // 34: skein.v1.WatchReleaseRequest
-	(*ReleaseProgress)(nil),             // 35: skein.v1.ReleaseProgress
-	(*ReleaseService)(nil),              // 36: skein.v1.ReleaseService
-	(*FileProgress)(nil),                // 37: skein.v1.FileProgress
-	(*ReleaseFailure)(nil),              // 38: skein.v1.ReleaseFailure
-	(*CancelReleaseRequest)(nil),        // 39: skein.v1.CancelReleaseRequest
-	(*CancelReleaseResponse)(nil),       // 40: skein.v1.CancelReleaseResponse
-	nil,                                 // 41: skein.v1.UndoPlan.MovesEntry
-	(*ObjectRef)(nil),                   // 42: skein.v1.ObjectRef
-	(*Table)(nil),                       // 43: skein.v1.Table
-	(*Applied)(nil),                     // 44: skein.v1.Applied
-	(*AwaitResponse)(nil),               // 45: skein.v1.AwaitResponse
-	(*ApplyRequest)(nil),                // 46: skein.v1.ApplyRequest
-	(*LocalFiles)(nil),                  // 47: skein.v1.LocalFiles
-	(*ErrorInfo)(nil),                   // 48: skein.v1.ErrorInfo
-}
+var (
+	file_skein_v1_rollout_proto_enumTypes = make([]protoimpl.EnumInfo, 3)
+	file_skein_v1_rollout_proto_msgTypes  = make([]protoimpl.MessageInfo, 43)
+	file_skein_v1_rollout_proto_goTypes   = []any{
+		RolloutChange(0),                    // 0: skein.v1.RolloutChange
+		ReleaseStep(0),                      // 1: skein.v1.ReleaseStep
+		ReleaseOutcome(0),                   // 2: skein.v1.ReleaseOutcome
+		(*ListShownWarningsRequest)(nil),    // 3: skein.v1.ListShownWarningsRequest
+		(*ListShownWarningsResponse)(nil),   // 4: skein.v1.ListShownWarningsResponse
+		(*RecordShownWarningsRequest)(nil),  // 5: skein.v1.RecordShownWarningsRequest
+		(*RecordShownWarningsResponse)(nil), // 6: skein.v1.RecordShownWarningsResponse
+		(*RolloutStatusRequest)(nil),        // 7: skein.v1.RolloutStatusRequest
+		(*RolloutStatusResponse)(nil),       // 8: skein.v1.RolloutStatusResponse
+		(*RolloutHistoryRequest)(nil),       // 9: skein.v1.RolloutHistoryRequest
+		(*RolloutHistoryResponse)(nil),      // 10: skein.v1.RolloutHistoryResponse
+		(*ChangeRolloutRequest)(nil),        // 11: skein.v1.ChangeRolloutRequest
+		(*ChangeRolloutResponse)(nil),       // 12: skein.v1.ChangeRolloutResponse
+		(*GitCommit)(nil),                   // 13: skein.v1.GitCommit
+		(*RecordReleaseRequest)(nil),        // 14: skein.v1.RecordReleaseRequest
+		(*RecordReleaseResponse)(nil),       // 15: skein.v1.RecordReleaseResponse
+		(*ListReleasesRequest)(nil),         // 16: skein.v1.ListReleasesRequest
+		(*ListReleasesResponse)(nil),        // 17: skein.v1.ListReleasesResponse
+		(*UpdateInfo)(nil),                  // 18: skein.v1.UpdateInfo
+		(*ReleaseInfo)(nil),                 // 19: skein.v1.ReleaseInfo
+		(*ReleaseImage)(nil),                // 20: skein.v1.ReleaseImage
+		(*UndoReleaseRequest)(nil),          // 21: skein.v1.UndoReleaseRequest
+		(*UndoPlan)(nil),                    // 22: skein.v1.UndoPlan
+		(*AwaitUndoRequest)(nil),            // 23: skein.v1.AwaitUndoRequest
+		(*AwaitUndoResponse)(nil),           // 24: skein.v1.AwaitUndoResponse
+		(*SubmitReleaseRequest)(nil),        // 25: skein.v1.SubmitReleaseRequest
+		(*UpdateCoverage)(nil),              // 26: skein.v1.UpdateCoverage
+		(*TrialOptions)(nil),                // 27: skein.v1.TrialOptions
+		(*TrialProgress)(nil),               // 28: skein.v1.TrialProgress
+		(*ServiceDependency)(nil),           // 29: skein.v1.ServiceDependency
+		(*SubmitReleaseResponse)(nil),       // 30: skein.v1.SubmitReleaseResponse
+		(*ReleasePlan)(nil),                 // 31: skein.v1.ReleasePlan
+		(*ImageChange)(nil),                 // 32: skein.v1.ImageChange
+		(*InstallUpdateRequest)(nil),        // 33: skein.v1.InstallUpdateRequest
+		(*WatchReleaseRequest)(nil),         // 34: skein.v1.WatchReleaseRequest
+		(*ReleaseProgress)(nil),             // 35: skein.v1.ReleaseProgress
+		(*ReleaseService)(nil),              // 36: skein.v1.ReleaseService
+		(*FileProgress)(nil),                // 37: skein.v1.FileProgress
+		(*ReleaseFailure)(nil),              // 38: skein.v1.ReleaseFailure
+		(*CancelReleaseRequest)(nil),        // 39: skein.v1.CancelReleaseRequest
+		(*CancelReleaseResponse)(nil),       // 40: skein.v1.CancelReleaseResponse
+		nil,                                 // 41: skein.v1.ReleaseInfo.DirectoryProblemsEntry
+		nil,                                 // 42: skein.v1.UndoPlan.MovesEntry
+		nil,                                 // 43: skein.v1.UndoPlan.KeptReasonsEntry
+		nil,                                 // 44: skein.v1.UpdateCoverage.DirectoryProblemsEntry
+		nil,                                 // 45: skein.v1.ReleasePlan.DirectoryProblemsEntry
+		(*ObjectRef)(nil),                   // 46: skein.v1.ObjectRef
+		(*Table)(nil),                       // 47: skein.v1.Table
+		(*Applied)(nil),                     // 48: skein.v1.Applied
+		(*DirectoryChanges)(nil),            // 49: skein.v1.DirectoryChanges
+		(*AwaitResponse)(nil),               // 50: skein.v1.AwaitResponse
+		(*ApplyRequest)(nil),                // 51: skein.v1.ApplyRequest
+		(*LocalFiles)(nil),                  // 52: skein.v1.LocalFiles
+		(*ErrorInfo)(nil),                   // 53: skein.v1.ErrorInfo
+	}
+)
+
 var file_skein_v1_rollout_proto_depIdxs = []int32{
-	42, // 0: skein.v1.RolloutStatusRequest.object:type_name -> skein.v1.ObjectRef
-	42, // 1: skein.v1.RolloutHistoryRequest.object:type_name -> skein.v1.ObjectRef
-	43, // 2: skein.v1.RolloutHistoryResponse.table:type_name -> skein.v1.Table
-	42, // 3: skein.v1.ChangeRolloutRequest.object:type_name -> skein.v1.ObjectRef
+	46, // 0: skein.v1.RolloutStatusRequest.object:type_name -> skein.v1.ObjectRef
+	46, // 1: skein.v1.RolloutHistoryRequest.object:type_name -> skein.v1.ObjectRef
+	47, // 2: skein.v1.RolloutHistoryResponse.table:type_name -> skein.v1.Table
+	46, // 3: skein.v1.ChangeRolloutRequest.object:type_name -> skein.v1.ObjectRef
 	0,  // 4: skein.v1.ChangeRolloutRequest.change:type_name -> skein.v1.RolloutChange
 	11, // 5: skein.v1.ChangeRolloutRequest.dry_run:type_name -> skein.v1.ChangeRolloutRequest
-	44, // 6: skein.v1.ChangeRolloutResponse.applied:type_name -> skein.v1.Applied
+	48, // 6: skein.v1.ChangeRolloutResponse.applied:type_name -> skein.v1.Applied
 	1,  // 7: skein.v1.RecordReleaseRequest.step:type_name -> skein.v1.ReleaseStep
 	13, // 8: skein.v1.RecordReleaseRequest.commit:type_name -> skein.v1.GitCommit
 	2,  // 9: skein.v1.RecordReleaseRequest.outcome:type_name -> skein.v1.ReleaseOutcome
@@ -3695,62 +3817,67 @@ var file_skein_v1_rollout_proto_depIdxs = []int32{
 	13, // 12: skein.v1.ReleaseInfo.commit:type_name -> skein.v1.GitCommit
 	20, // 13: skein.v1.ReleaseInfo.images:type_name -> skein.v1.ReleaseImage
 	36, // 14: skein.v1.ReleaseInfo.services:type_name -> skein.v1.ReleaseService
-	22, // 15: skein.v1.UndoReleaseRequest.confirmed:type_name -> skein.v1.UndoPlan
-	13, // 16: skein.v1.UndoPlan.commit:type_name -> skein.v1.GitCommit
-	44, // 17: skein.v1.UndoPlan.changes:type_name -> skein.v1.Applied
-	41, // 18: skein.v1.UndoPlan.moves:type_name -> skein.v1.UndoPlan.MovesEntry
-	45, // 19: skein.v1.AwaitUndoResponse.progress:type_name -> skein.v1.AwaitResponse
-	44, // 20: skein.v1.AwaitUndoResponse.workloads:type_name -> skein.v1.Applied
-	46, // 21: skein.v1.SubmitReleaseRequest.apply:type_name -> skein.v1.ApplyRequest
-	42, // 22: skein.v1.SubmitReleaseRequest.remove:type_name -> skein.v1.ObjectRef
-	29, // 23: skein.v1.SubmitReleaseRequest.dependencies:type_name -> skein.v1.ServiceDependency
-	47, // 24: skein.v1.SubmitReleaseRequest.files:type_name -> skein.v1.LocalFiles
-	13, // 25: skein.v1.SubmitReleaseRequest.commit:type_name -> skein.v1.GitCommit
-	27, // 26: skein.v1.SubmitReleaseRequest.trial:type_name -> skein.v1.TrialOptions
-	27, // 27: skein.v1.SubmitReleaseRequest.coverage:type_name -> skein.v1.TrialOptions
-	44, // 28: skein.v1.SubmitReleaseResponse.applied:type_name -> skein.v1.Applied
-	31, // 29: skein.v1.SubmitReleaseResponse.plan:type_name -> skein.v1.ReleasePlan
-	26, // 30: skein.v1.SubmitReleaseResponse.coverage:type_name -> skein.v1.UpdateCoverage
-	32, // 31: skein.v1.ReleasePlan.images:type_name -> skein.v1.ImageChange
-	31, // 32: skein.v1.InstallUpdateRequest.confirmed:type_name -> skein.v1.ReleasePlan
-	36, // 33: skein.v1.ReleaseProgress.services:type_name -> skein.v1.ReleaseService
-	44, // 34: skein.v1.ReleaseProgress.applied:type_name -> skein.v1.Applied
-	37, // 35: skein.v1.ReleaseProgress.files:type_name -> skein.v1.FileProgress
-	38, // 36: skein.v1.ReleaseProgress.failure:type_name -> skein.v1.ReleaseFailure
-	28, // 37: skein.v1.ReleaseProgress.trial:type_name -> skein.v1.TrialProgress
-	42, // 38: skein.v1.ReleaseService.workload:type_name -> skein.v1.ObjectRef
-	48, // 39: skein.v1.ReleaseFailure.info:type_name -> skein.v1.ErrorInfo
-	7,  // 40: skein.v1.RolloutService.RolloutStatus:input_type -> skein.v1.RolloutStatusRequest
-	9,  // 41: skein.v1.RolloutService.RolloutHistory:input_type -> skein.v1.RolloutHistoryRequest
-	11, // 42: skein.v1.RolloutService.ChangeRollout:input_type -> skein.v1.ChangeRolloutRequest
-	25, // 43: skein.v1.RolloutService.SubmitRelease:input_type -> skein.v1.SubmitReleaseRequest
-	33, // 44: skein.v1.RolloutService.InstallUpdate:input_type -> skein.v1.InstallUpdateRequest
-	34, // 45: skein.v1.RolloutService.WatchRelease:input_type -> skein.v1.WatchReleaseRequest
-	39, // 46: skein.v1.RolloutService.CancelRelease:input_type -> skein.v1.CancelReleaseRequest
-	14, // 47: skein.v1.RolloutService.RecordRelease:input_type -> skein.v1.RecordReleaseRequest
-	3,  // 48: skein.v1.RolloutService.ListShownWarnings:input_type -> skein.v1.ListShownWarningsRequest
-	5,  // 49: skein.v1.RolloutService.RecordShownWarnings:input_type -> skein.v1.RecordShownWarningsRequest
-	16, // 50: skein.v1.RolloutService.ListReleases:input_type -> skein.v1.ListReleasesRequest
-	21, // 51: skein.v1.RolloutService.UndoRelease:input_type -> skein.v1.UndoReleaseRequest
-	23, // 52: skein.v1.RolloutService.AwaitUndo:input_type -> skein.v1.AwaitUndoRequest
-	8,  // 53: skein.v1.RolloutService.RolloutStatus:output_type -> skein.v1.RolloutStatusResponse
-	10, // 54: skein.v1.RolloutService.RolloutHistory:output_type -> skein.v1.RolloutHistoryResponse
-	12, // 55: skein.v1.RolloutService.ChangeRollout:output_type -> skein.v1.ChangeRolloutResponse
-	30, // 56: skein.v1.RolloutService.SubmitRelease:output_type -> skein.v1.SubmitReleaseResponse
-	30, // 57: skein.v1.RolloutService.InstallUpdate:output_type -> skein.v1.SubmitReleaseResponse
-	35, // 58: skein.v1.RolloutService.WatchRelease:output_type -> skein.v1.ReleaseProgress
-	40, // 59: skein.v1.RolloutService.CancelRelease:output_type -> skein.v1.CancelReleaseResponse
-	15, // 60: skein.v1.RolloutService.RecordRelease:output_type -> skein.v1.RecordReleaseResponse
-	4,  // 61: skein.v1.RolloutService.ListShownWarnings:output_type -> skein.v1.ListShownWarningsResponse
-	6,  // 62: skein.v1.RolloutService.RecordShownWarnings:output_type -> skein.v1.RecordShownWarningsResponse
-	17, // 63: skein.v1.RolloutService.ListReleases:output_type -> skein.v1.ListReleasesResponse
-	22, // 64: skein.v1.RolloutService.UndoRelease:output_type -> skein.v1.UndoPlan
-	24, // 65: skein.v1.RolloutService.AwaitUndo:output_type -> skein.v1.AwaitUndoResponse
-	53, // [53:66] is the sub-list for method output_type
-	40, // [40:53] is the sub-list for method input_type
-	40, // [40:40] is the sub-list for extension type_name
-	40, // [40:40] is the sub-list for extension extendee
-	0,  // [0:40] is the sub-list for field type_name
+	41, // 15: skein.v1.ReleaseInfo.directory_problems:type_name -> skein.v1.ReleaseInfo.DirectoryProblemsEntry
+	22, // 16: skein.v1.UndoReleaseRequest.confirmed:type_name -> skein.v1.UndoPlan
+	13, // 17: skein.v1.UndoPlan.commit:type_name -> skein.v1.GitCommit
+	48, // 18: skein.v1.UndoPlan.changes:type_name -> skein.v1.Applied
+	42, // 19: skein.v1.UndoPlan.moves:type_name -> skein.v1.UndoPlan.MovesEntry
+	49, // 20: skein.v1.UndoPlan.directories:type_name -> skein.v1.DirectoryChanges
+	43, // 21: skein.v1.UndoPlan.kept_reasons:type_name -> skein.v1.UndoPlan.KeptReasonsEntry
+	50, // 22: skein.v1.AwaitUndoResponse.progress:type_name -> skein.v1.AwaitResponse
+	48, // 23: skein.v1.AwaitUndoResponse.workloads:type_name -> skein.v1.Applied
+	51, // 24: skein.v1.SubmitReleaseRequest.apply:type_name -> skein.v1.ApplyRequest
+	46, // 25: skein.v1.SubmitReleaseRequest.remove:type_name -> skein.v1.ObjectRef
+	29, // 26: skein.v1.SubmitReleaseRequest.dependencies:type_name -> skein.v1.ServiceDependency
+	52, // 27: skein.v1.SubmitReleaseRequest.files:type_name -> skein.v1.LocalFiles
+	13, // 28: skein.v1.SubmitReleaseRequest.commit:type_name -> skein.v1.GitCommit
+	27, // 29: skein.v1.SubmitReleaseRequest.trial:type_name -> skein.v1.TrialOptions
+	27, // 30: skein.v1.SubmitReleaseRequest.coverage:type_name -> skein.v1.TrialOptions
+	44, // 31: skein.v1.UpdateCoverage.directory_problems:type_name -> skein.v1.UpdateCoverage.DirectoryProblemsEntry
+	48, // 32: skein.v1.SubmitReleaseResponse.applied:type_name -> skein.v1.Applied
+	31, // 33: skein.v1.SubmitReleaseResponse.plan:type_name -> skein.v1.ReleasePlan
+	26, // 34: skein.v1.SubmitReleaseResponse.coverage:type_name -> skein.v1.UpdateCoverage
+	32, // 35: skein.v1.ReleasePlan.images:type_name -> skein.v1.ImageChange
+	45, // 36: skein.v1.ReleasePlan.directory_problems:type_name -> skein.v1.ReleasePlan.DirectoryProblemsEntry
+	31, // 37: skein.v1.InstallUpdateRequest.confirmed:type_name -> skein.v1.ReleasePlan
+	36, // 38: skein.v1.ReleaseProgress.services:type_name -> skein.v1.ReleaseService
+	48, // 39: skein.v1.ReleaseProgress.applied:type_name -> skein.v1.Applied
+	37, // 40: skein.v1.ReleaseProgress.files:type_name -> skein.v1.FileProgress
+	38, // 41: skein.v1.ReleaseProgress.failure:type_name -> skein.v1.ReleaseFailure
+	28, // 42: skein.v1.ReleaseProgress.trial:type_name -> skein.v1.TrialProgress
+	46, // 43: skein.v1.ReleaseService.workload:type_name -> skein.v1.ObjectRef
+	53, // 44: skein.v1.ReleaseFailure.info:type_name -> skein.v1.ErrorInfo
+	7,  // 45: skein.v1.RolloutService.RolloutStatus:input_type -> skein.v1.RolloutStatusRequest
+	9,  // 46: skein.v1.RolloutService.RolloutHistory:input_type -> skein.v1.RolloutHistoryRequest
+	11, // 47: skein.v1.RolloutService.ChangeRollout:input_type -> skein.v1.ChangeRolloutRequest
+	25, // 48: skein.v1.RolloutService.SubmitRelease:input_type -> skein.v1.SubmitReleaseRequest
+	33, // 49: skein.v1.RolloutService.InstallUpdate:input_type -> skein.v1.InstallUpdateRequest
+	34, // 50: skein.v1.RolloutService.WatchRelease:input_type -> skein.v1.WatchReleaseRequest
+	39, // 51: skein.v1.RolloutService.CancelRelease:input_type -> skein.v1.CancelReleaseRequest
+	14, // 52: skein.v1.RolloutService.RecordRelease:input_type -> skein.v1.RecordReleaseRequest
+	3,  // 53: skein.v1.RolloutService.ListShownWarnings:input_type -> skein.v1.ListShownWarningsRequest
+	5,  // 54: skein.v1.RolloutService.RecordShownWarnings:input_type -> skein.v1.RecordShownWarningsRequest
+	16, // 55: skein.v1.RolloutService.ListReleases:input_type -> skein.v1.ListReleasesRequest
+	21, // 56: skein.v1.RolloutService.UndoRelease:input_type -> skein.v1.UndoReleaseRequest
+	23, // 57: skein.v1.RolloutService.AwaitUndo:input_type -> skein.v1.AwaitUndoRequest
+	8,  // 58: skein.v1.RolloutService.RolloutStatus:output_type -> skein.v1.RolloutStatusResponse
+	10, // 59: skein.v1.RolloutService.RolloutHistory:output_type -> skein.v1.RolloutHistoryResponse
+	12, // 60: skein.v1.RolloutService.ChangeRollout:output_type -> skein.v1.ChangeRolloutResponse
+	30, // 61: skein.v1.RolloutService.SubmitRelease:output_type -> skein.v1.SubmitReleaseResponse
+	30, // 62: skein.v1.RolloutService.InstallUpdate:output_type -> skein.v1.SubmitReleaseResponse
+	35, // 63: skein.v1.RolloutService.WatchRelease:output_type -> skein.v1.ReleaseProgress
+	40, // 64: skein.v1.RolloutService.CancelRelease:output_type -> skein.v1.CancelReleaseResponse
+	15, // 65: skein.v1.RolloutService.RecordRelease:output_type -> skein.v1.RecordReleaseResponse
+	4,  // 66: skein.v1.RolloutService.ListShownWarnings:output_type -> skein.v1.ListShownWarningsResponse
+	6,  // 67: skein.v1.RolloutService.RecordShownWarnings:output_type -> skein.v1.RecordShownWarningsResponse
+	17, // 68: skein.v1.RolloutService.ListReleases:output_type -> skein.v1.ListReleasesResponse
+	22, // 69: skein.v1.RolloutService.UndoRelease:output_type -> skein.v1.UndoPlan
+	24, // 70: skein.v1.RolloutService.AwaitUndo:output_type -> skein.v1.AwaitUndoResponse
+	58, // [58:71] is the sub-list for method output_type
+	45, // [45:58] is the sub-list for method input_type
+	45, // [45:45] is the sub-list for extension type_name
+	45, // [45:45] is the sub-list for extension extendee
+	0,  // [0:45] is the sub-list for field type_name
 }
 
 func init() { file_skein_v1_rollout_proto_init() }
@@ -3759,6 +3886,7 @@ func file_skein_v1_rollout_proto_init() {
 		return
 	}
 	file_skein_v1_cluster_proto_init()
+	file_skein_v1_directorysnapshot_proto_init()
 	file_skein_v1_releasefiles_proto_init()
 	type x struct{}
 	out := protoimpl.TypeBuilder{
@@ -3766,7 +3894,7 @@ func file_skein_v1_rollout_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_skein_v1_rollout_proto_rawDesc), len(file_skein_v1_rollout_proto_rawDesc)),
 			NumEnums:      3,
-			NumMessages:   39,
+			NumMessages:   43,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -7,11 +7,12 @@
 package skeinv1
 
 import (
-	protoreflect "google.golang.org/protobuf/reflect/protoreflect"
-	protoimpl "google.golang.org/protobuf/runtime/protoimpl"
 	reflect "reflect"
 	sync "sync"
 	unsafe "unsafe"
+
+	protoreflect "google.golang.org/protobuf/reflect/protoreflect"
+	protoimpl "google.golang.org/protobuf/runtime/protoimpl"
 )
 
 const (
@@ -35,6 +36,8 @@ type VolumeSnapshotInfo struct {
 	Expires       int64    `protobuf:"varint,8,opt,name=expires,proto3" json:"expires,omitempty"`             // in Unix seconds; 0 if it is kept until a user deletes it
 	Claims        []string `protobuf:"bytes,9,rep,name=claims,proto3" json:"claims,omitempty"`                // that it covers
 	KeptAs        string   `protobuf:"bytes,10,opt,name=kept_as,json=keptAs,proto3" json:"kept_as,omitempty"` // why the snapshot of a release is still kept, such as "first-of-day"
+	Directories   []string `protobuf:"bytes,11,rep,name=directories,proto3" json:"directories,omitempty"`     // the host paths that it covers, such as ./data
+	Problem       string   `protobuf:"bytes,12,opt,name=problem,proto3" json:"problem,omitempty"`             // why it has lost the requested directory
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -139,6 +142,20 @@ func (x *VolumeSnapshotInfo) GetKeptAs() string {
 	return ""
 }
 
+func (x *VolumeSnapshotInfo) GetDirectories() []string {
+	if x != nil {
+		return x.Directories
+	}
+	return nil
+}
+
+func (x *VolumeSnapshotInfo) GetProblem() string {
+	if x != nil {
+		return x.Problem
+	}
+	return ""
+}
+
 type TakeVolumeSnapshotRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Namespace     string                 `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"`
@@ -222,6 +239,7 @@ type TakeVolumeSnapshotResponse struct {
 	Name          string   `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
 	Claims        []string `protobuf:"bytes,3,rep,name=claims,proto3" json:"claims,omitempty"` // that it covers
 	Warnings      []string `protobuf:"bytes,4,rep,name=warnings,proto3" json:"warnings,omitempty"`
+	Directories   []string `protobuf:"bytes,5,rep,name=directories,proto3" json:"directories,omitempty"` // as in VolumeSnapshotInfo
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -280,6 +298,13 @@ func (x *TakeVolumeSnapshotResponse) GetClaims() []string {
 func (x *TakeVolumeSnapshotResponse) GetWarnings() []string {
 	if x != nil {
 		return x.Warnings
+	}
+	return nil
+}
+
+func (x *TakeVolumeSnapshotResponse) GetDirectories() []string {
+	if x != nil {
+		return x.Directories
 	}
 	return nil
 }
@@ -442,7 +467,8 @@ func (x *DeleteVolumeSnapshotRequest) GetName() string {
 
 type DeleteVolumeSnapshotResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Claims        []string               `protobuf:"bytes,1,rep,name=claims,proto3" json:"claims,omitempty"` // that the snapshot covered
+	Claims        []string               `protobuf:"bytes,1,rep,name=claims,proto3" json:"claims,omitempty"`           // that the snapshot covered
+	Directories   []string               `protobuf:"bytes,2,rep,name=directories,proto3" json:"directories,omitempty"` // as in VolumeSnapshotInfo
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -480,6 +506,13 @@ func (*DeleteVolumeSnapshotResponse) Descriptor() ([]byte, []int) {
 func (x *DeleteVolumeSnapshotResponse) GetClaims() []string {
 	if x != nil {
 		return x.Claims
+	}
+	return nil
+}
+
+func (x *DeleteVolumeSnapshotResponse) GetDirectories() []string {
+	if x != nil {
+		return x.Directories
 	}
 	return nil
 }
@@ -546,7 +579,8 @@ func (x *KeepVolumeSnapshotRequest) GetName() string {
 
 type KeepVolumeSnapshotResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Claims        []string               `protobuf:"bytes,1,rep,name=claims,proto3" json:"claims,omitempty"` // that have the snapshot
+	Claims        []string               `protobuf:"bytes,1,rep,name=claims,proto3" json:"claims,omitempty"`           // that have the snapshot
+	Directories   []string               `protobuf:"bytes,2,rep,name=directories,proto3" json:"directories,omitempty"` // as in VolumeSnapshotInfo
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -584,6 +618,13 @@ func (*KeepVolumeSnapshotResponse) Descriptor() ([]byte, []int) {
 func (x *KeepVolumeSnapshotResponse) GetClaims() []string {
 	if x != nil {
 		return x.Claims
+	}
+	return nil
+}
+
+func (x *KeepVolumeSnapshotResponse) GetDirectories() []string {
+	if x != nil {
+		return x.Directories
 	}
 	return nil
 }
@@ -755,6 +796,8 @@ type VolumeRevertPlan struct {
 	SinceNs            int64                  `protobuf:"varint,6,opt,name=since_ns,json=sinceNs,proto3" json:"since_ns,omitempty"`                                 // when the revert started, in Unix nanoseconds; 0 in a preview
 	Discards           bool                   `protobuf:"varint,7,opt,name=discards,proto3" json:"discards,omitempty"`                                              // the newer data is not kept
 	DiscardedSnapshots []string               `protobuf:"bytes,8,rep,name=discarded_snapshots,json=discardedSnapshots,proto3" json:"discarded_snapshots,omitempty"` // newer ones, which are deleted with that data
+	Directories        []*DirectoryChanges    `protobuf:"bytes,9,rep,name=directories,proto3" json:"directories,omitempty"`                                         // set instead of claims for a snapshot of directories
+	LeftOutPaths       []string               `protobuf:"bytes,10,rep,name=left_out_paths,json=leftOutPaths,proto3" json:"left_out_paths,omitempty"`                // host paths of the same Pods that keep their data
 	unknownFields      protoimpl.UnknownFields
 	sizeCache          protoimpl.SizeCache
 }
@@ -845,6 +888,20 @@ func (x *VolumeRevertPlan) GetDiscardedSnapshots() []string {
 	return nil
 }
 
+func (x *VolumeRevertPlan) GetDirectories() []*DirectoryChanges {
+	if x != nil {
+		return x.Directories
+	}
+	return nil
+}
+
+func (x *VolumeRevertPlan) GetLeftOutPaths() []string {
+	if x != nil {
+		return x.LeftOutPaths
+	}
+	return nil
+}
+
 type RevertVolumeRequest struct {
 	state      protoimpl.MessageState `protogen:"open.v1"`
 	Namespace  string                 `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"`
@@ -857,7 +914,8 @@ type RevertVolumeRequest struct {
 	// revert. A volume keeps only the latest request_id, so that alone would not prevent a repetition
 	// after another user's revert.
 	Started       *VolumeRevertPlan `protobuf:"bytes,7,opt,name=started,proto3" json:"started,omitempty"`
-	Discard       bool              `protobuf:"varint,8,opt,name=discard,proto3" json:"discard,omitempty"` // do not keep the newer data
+	Discard       bool              `protobuf:"varint,8,opt,name=discard,proto3" json:"discard,omitempty"`        // do not keep the newer data
+	Directories   []string          `protobuf:"bytes,9,rep,name=directories,proto3" json:"directories,omitempty"` // the names of those that the user has confirmed; no others are reverted
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -948,6 +1006,13 @@ func (x *RevertVolumeRequest) GetDiscard() bool {
 	return false
 }
 
+func (x *RevertVolumeRequest) GetDirectories() []string {
+	if x != nil {
+		return x.Directories
+	}
+	return nil
+}
+
 type RevertVolumeResponse struct {
 	state    protoimpl.MessageState `protogen:"open.v1"`
 	Progress *AwaitResponse         `protobuf:"bytes,1,opt,name=progress,proto3" json:"progress,omitempty"`
@@ -1021,7 +1086,7 @@ var File_skein_v1_volumesnapshot_proto protoreflect.FileDescriptor
 
 const file_skein_v1_volumesnapshot_proto_rawDesc = "" +
 	"\n" +
-	"\x1dskein/v1/volumesnapshot.proto\x12\bskein.v1\x1a\x16skein/v1/cluster.proto\"\x85\x02\n" +
+	"\x1dskein/v1/volumesnapshot.proto\x12\bskein.v1\x1a\x16skein/v1/cluster.proto\x1a skein/v1/directorysnapshot.proto\"\xc1\x02\n" +
 	"\x12VolumeSnapshotInfo\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x0e\n" +
 	"\x02at\x18\x02 \x01(\x03R\x02at\x12\x14\n" +
@@ -1033,7 +1098,9 @@ const file_skein_v1_volumesnapshot_proto_rawDesc = "" +
 	"\aexpires\x18\b \x01(\x03R\aexpires\x12\x16\n" +
 	"\x06claims\x18\t \x03(\tR\x06claims\x12\x17\n" +
 	"\akept_as\x18\n" +
-	" \x01(\tR\x06keptAs\"\xa1\x01\n" +
+	" \x01(\tR\x06keptAs\x12 \n" +
+	"\vdirectories\x18\v \x03(\tR\vdirectories\x12\x18\n" +
+	"\aproblem\x18\f \x01(\tR\aproblem\"\xa1\x01\n" +
 	"\x19TakeVolumeSnapshotRequest\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x14\n" +
 	"\x05claim\x18\x02 \x01(\tR\x05claim\x12\x12\n" +
@@ -1041,12 +1108,13 @@ const file_skein_v1_volumesnapshot_proto_rawDesc = "" +
 	"\n" +
 	"request_id\x18\x04 \x01(\tR\trequestId\x12\x1d\n" +
 	"\n" +
-	"timeout_ms\x18\x05 \x01(\x03R\ttimeoutMs\"\x99\x01\n" +
+	"timeout_ms\x18\x05 \x01(\x03R\ttimeoutMs\"\xbb\x01\n" +
 	"\x1aTakeVolumeSnapshotResponse\x123\n" +
 	"\bprogress\x18\x01 \x01(\v2\x17.skein.v1.AwaitResponseR\bprogress\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x16\n" +
 	"\x06claims\x18\x03 \x03(\tR\x06claims\x12\x1a\n" +
-	"\bwarnings\x18\x04 \x03(\tR\bwarnings\"P\n" +
+	"\bwarnings\x18\x04 \x03(\tR\bwarnings\x12 \n" +
+	"\vdirectories\x18\x05 \x03(\tR\vdirectories\"P\n" +
 	"\x1aListVolumeSnapshotsRequest\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x14\n" +
 	"\x05claim\x18\x02 \x01(\tR\x05claim\"Y\n" +
@@ -1055,15 +1123,17 @@ const file_skein_v1_volumesnapshot_proto_rawDesc = "" +
 	"\x1bDeleteVolumeSnapshotRequest\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x14\n" +
 	"\x05claim\x18\x02 \x01(\tR\x05claim\x12\x12\n" +
-	"\x04name\x18\x03 \x01(\tR\x04name\"6\n" +
+	"\x04name\x18\x03 \x01(\tR\x04name\"X\n" +
 	"\x1cDeleteVolumeSnapshotResponse\x12\x16\n" +
-	"\x06claims\x18\x01 \x03(\tR\x06claims\"c\n" +
+	"\x06claims\x18\x01 \x03(\tR\x06claims\x12 \n" +
+	"\vdirectories\x18\x02 \x03(\tR\vdirectories\"c\n" +
 	"\x19KeepVolumeSnapshotRequest\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x14\n" +
 	"\x05claim\x18\x02 \x01(\tR\x05claim\x12\x12\n" +
-	"\x04name\x18\x03 \x01(\tR\x04name\"4\n" +
+	"\x04name\x18\x03 \x01(\tR\x04name\"V\n" +
 	"\x1aKeepVolumeSnapshotResponse\x12\x16\n" +
-	"\x06claims\x18\x01 \x03(\tR\x06claims\"O\n" +
+	"\x06claims\x18\x01 \x03(\tR\x06claims\x12 \n" +
+	"\vdirectories\x18\x02 \x03(\tR\vdirectories\"O\n" +
 	"\x19SkipResyncSnapshotRequest\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x14\n" +
 	"\x05claim\x18\x02 \x01(\tR\x05claim\"\x1c\n" +
@@ -1072,7 +1142,7 @@ const file_skein_v1_volumesnapshot_proto_rawDesc = "" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x14\n" +
 	"\x05claim\x18\x02 \x01(\tR\x05claim\x12\x12\n" +
 	"\x04name\x18\x03 \x01(\tR\x04name\x12\x18\n" +
-	"\adiscard\x18\x04 \x01(\bR\adiscard\"\xf2\x01\n" +
+	"\adiscard\x18\x04 \x01(\bR\adiscard\"\xd6\x02\n" +
 	"\x10VolumeRevertPlan\x12\x1f\n" +
 	"\vsnapshot_id\x18\x01 \x01(\tR\n" +
 	"snapshotId\x12\x0e\n" +
@@ -1082,7 +1152,10 @@ const file_skein_v1_volumesnapshot_proto_rawDesc = "" +
 	"\x04pods\x18\x05 \x03(\tR\x04pods\x12\x19\n" +
 	"\bsince_ns\x18\x06 \x01(\x03R\asinceNs\x12\x1a\n" +
 	"\bdiscards\x18\a \x01(\bR\bdiscards\x12/\n" +
-	"\x13discarded_snapshots\x18\b \x03(\tR\x12discardedSnapshots\"\x8c\x02\n" +
+	"\x13discarded_snapshots\x18\b \x03(\tR\x12discardedSnapshots\x12<\n" +
+	"\vdirectories\x18\t \x03(\v2\x1a.skein.v1.DirectoryChangesR\vdirectories\x12$\n" +
+	"\x0eleft_out_paths\x18\n" +
+	" \x03(\tR\fleftOutPaths\"\xae\x02\n" +
 	"\x13RevertVolumeRequest\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x14\n" +
 	"\x05claim\x18\x02 \x01(\tR\x05claim\x12\x12\n" +
@@ -1094,7 +1167,8 @@ const file_skein_v1_volumesnapshot_proto_rawDesc = "" +
 	"\n" +
 	"timeout_ms\x18\x06 \x01(\x03R\ttimeoutMs\x124\n" +
 	"\astarted\x18\a \x01(\v2\x1a.skein.v1.VolumeRevertPlanR\astarted\x12\x18\n" +
-	"\adiscard\x18\b \x01(\bR\adiscard\"\xd8\x01\n" +
+	"\adiscard\x18\b \x01(\bR\adiscard\x12 \n" +
+	"\vdirectories\x18\t \x03(\tR\vdirectories\"\xd8\x01\n" +
 	"\x14RevertVolumeResponse\x123\n" +
 	"\bprogress\x18\x01 \x01(\v2\x17.skein.v1.AwaitResponseR\bprogress\x124\n" +
 	"\astarted\x18\x02 \x01(\v2\x1a.skein.v1.VolumeRevertPlanR\astarted\x12\x1a\n" +
@@ -1122,51 +1196,56 @@ func file_skein_v1_volumesnapshot_proto_rawDescGZIP() []byte {
 	return file_skein_v1_volumesnapshot_proto_rawDescData
 }
 
-var file_skein_v1_volumesnapshot_proto_msgTypes = make([]protoimpl.MessageInfo, 15)
-var file_skein_v1_volumesnapshot_proto_goTypes = []any{
-	(*VolumeSnapshotInfo)(nil),           // 0: skein.v1.VolumeSnapshotInfo
-	(*TakeVolumeSnapshotRequest)(nil),    // 1: skein.v1.TakeVolumeSnapshotRequest
-	(*TakeVolumeSnapshotResponse)(nil),   // 2: skein.v1.TakeVolumeSnapshotResponse
-	(*ListVolumeSnapshotsRequest)(nil),   // 3: skein.v1.ListVolumeSnapshotsRequest
-	(*ListVolumeSnapshotsResponse)(nil),  // 4: skein.v1.ListVolumeSnapshotsResponse
-	(*DeleteVolumeSnapshotRequest)(nil),  // 5: skein.v1.DeleteVolumeSnapshotRequest
-	(*DeleteVolumeSnapshotResponse)(nil), // 6: skein.v1.DeleteVolumeSnapshotResponse
-	(*KeepVolumeSnapshotRequest)(nil),    // 7: skein.v1.KeepVolumeSnapshotRequest
-	(*KeepVolumeSnapshotResponse)(nil),   // 8: skein.v1.KeepVolumeSnapshotResponse
-	(*SkipResyncSnapshotRequest)(nil),    // 9: skein.v1.SkipResyncSnapshotRequest
-	(*SkipResyncSnapshotResponse)(nil),   // 10: skein.v1.SkipResyncSnapshotResponse
-	(*PreviewVolumeRevertRequest)(nil),   // 11: skein.v1.PreviewVolumeRevertRequest
-	(*VolumeRevertPlan)(nil),             // 12: skein.v1.VolumeRevertPlan
-	(*RevertVolumeRequest)(nil),          // 13: skein.v1.RevertVolumeRequest
-	(*RevertVolumeResponse)(nil),         // 14: skein.v1.RevertVolumeResponse
-	(*AwaitResponse)(nil),                // 15: skein.v1.AwaitResponse
-}
+var (
+	file_skein_v1_volumesnapshot_proto_msgTypes = make([]protoimpl.MessageInfo, 15)
+	file_skein_v1_volumesnapshot_proto_goTypes  = []any{
+		(*VolumeSnapshotInfo)(nil),           // 0: skein.v1.VolumeSnapshotInfo
+		(*TakeVolumeSnapshotRequest)(nil),    // 1: skein.v1.TakeVolumeSnapshotRequest
+		(*TakeVolumeSnapshotResponse)(nil),   // 2: skein.v1.TakeVolumeSnapshotResponse
+		(*ListVolumeSnapshotsRequest)(nil),   // 3: skein.v1.ListVolumeSnapshotsRequest
+		(*ListVolumeSnapshotsResponse)(nil),  // 4: skein.v1.ListVolumeSnapshotsResponse
+		(*DeleteVolumeSnapshotRequest)(nil),  // 5: skein.v1.DeleteVolumeSnapshotRequest
+		(*DeleteVolumeSnapshotResponse)(nil), // 6: skein.v1.DeleteVolumeSnapshotResponse
+		(*KeepVolumeSnapshotRequest)(nil),    // 7: skein.v1.KeepVolumeSnapshotRequest
+		(*KeepVolumeSnapshotResponse)(nil),   // 8: skein.v1.KeepVolumeSnapshotResponse
+		(*SkipResyncSnapshotRequest)(nil),    // 9: skein.v1.SkipResyncSnapshotRequest
+		(*SkipResyncSnapshotResponse)(nil),   // 10: skein.v1.SkipResyncSnapshotResponse
+		(*PreviewVolumeRevertRequest)(nil),   // 11: skein.v1.PreviewVolumeRevertRequest
+		(*VolumeRevertPlan)(nil),             // 12: skein.v1.VolumeRevertPlan
+		(*RevertVolumeRequest)(nil),          // 13: skein.v1.RevertVolumeRequest
+		(*RevertVolumeResponse)(nil),         // 14: skein.v1.RevertVolumeResponse
+		(*AwaitResponse)(nil),                // 15: skein.v1.AwaitResponse
+		(*DirectoryChanges)(nil),             // 16: skein.v1.DirectoryChanges
+	}
+)
+
 var file_skein_v1_volumesnapshot_proto_depIdxs = []int32{
 	15, // 0: skein.v1.TakeVolumeSnapshotResponse.progress:type_name -> skein.v1.AwaitResponse
 	0,  // 1: skein.v1.ListVolumeSnapshotsResponse.snapshots:type_name -> skein.v1.VolumeSnapshotInfo
-	12, // 2: skein.v1.RevertVolumeRequest.started:type_name -> skein.v1.VolumeRevertPlan
-	15, // 3: skein.v1.RevertVolumeResponse.progress:type_name -> skein.v1.AwaitResponse
-	12, // 4: skein.v1.RevertVolumeResponse.started:type_name -> skein.v1.VolumeRevertPlan
-	0,  // 5: skein.v1.RevertVolumeResponse.set_aside:type_name -> skein.v1.VolumeSnapshotInfo
-	1,  // 6: skein.v1.VolumeSnapshotService.TakeVolumeSnapshot:input_type -> skein.v1.TakeVolumeSnapshotRequest
-	3,  // 7: skein.v1.VolumeSnapshotService.ListVolumeSnapshots:input_type -> skein.v1.ListVolumeSnapshotsRequest
-	5,  // 8: skein.v1.VolumeSnapshotService.DeleteVolumeSnapshot:input_type -> skein.v1.DeleteVolumeSnapshotRequest
-	7,  // 9: skein.v1.VolumeSnapshotService.KeepVolumeSnapshot:input_type -> skein.v1.KeepVolumeSnapshotRequest
-	9,  // 10: skein.v1.VolumeSnapshotService.SkipResyncSnapshot:input_type -> skein.v1.SkipResyncSnapshotRequest
-	11, // 11: skein.v1.VolumeSnapshotService.PreviewVolumeRevert:input_type -> skein.v1.PreviewVolumeRevertRequest
-	13, // 12: skein.v1.VolumeSnapshotService.RevertVolume:input_type -> skein.v1.RevertVolumeRequest
-	2,  // 13: skein.v1.VolumeSnapshotService.TakeVolumeSnapshot:output_type -> skein.v1.TakeVolumeSnapshotResponse
-	4,  // 14: skein.v1.VolumeSnapshotService.ListVolumeSnapshots:output_type -> skein.v1.ListVolumeSnapshotsResponse
-	6,  // 15: skein.v1.VolumeSnapshotService.DeleteVolumeSnapshot:output_type -> skein.v1.DeleteVolumeSnapshotResponse
-	8,  // 16: skein.v1.VolumeSnapshotService.KeepVolumeSnapshot:output_type -> skein.v1.KeepVolumeSnapshotResponse
-	10, // 17: skein.v1.VolumeSnapshotService.SkipResyncSnapshot:output_type -> skein.v1.SkipResyncSnapshotResponse
-	12, // 18: skein.v1.VolumeSnapshotService.PreviewVolumeRevert:output_type -> skein.v1.VolumeRevertPlan
-	14, // 19: skein.v1.VolumeSnapshotService.RevertVolume:output_type -> skein.v1.RevertVolumeResponse
-	13, // [13:20] is the sub-list for method output_type
-	6,  // [6:13] is the sub-list for method input_type
-	6,  // [6:6] is the sub-list for extension type_name
-	6,  // [6:6] is the sub-list for extension extendee
-	0,  // [0:6] is the sub-list for field type_name
+	16, // 2: skein.v1.VolumeRevertPlan.directories:type_name -> skein.v1.DirectoryChanges
+	12, // 3: skein.v1.RevertVolumeRequest.started:type_name -> skein.v1.VolumeRevertPlan
+	15, // 4: skein.v1.RevertVolumeResponse.progress:type_name -> skein.v1.AwaitResponse
+	12, // 5: skein.v1.RevertVolumeResponse.started:type_name -> skein.v1.VolumeRevertPlan
+	0,  // 6: skein.v1.RevertVolumeResponse.set_aside:type_name -> skein.v1.VolumeSnapshotInfo
+	1,  // 7: skein.v1.VolumeSnapshotService.TakeVolumeSnapshot:input_type -> skein.v1.TakeVolumeSnapshotRequest
+	3,  // 8: skein.v1.VolumeSnapshotService.ListVolumeSnapshots:input_type -> skein.v1.ListVolumeSnapshotsRequest
+	5,  // 9: skein.v1.VolumeSnapshotService.DeleteVolumeSnapshot:input_type -> skein.v1.DeleteVolumeSnapshotRequest
+	7,  // 10: skein.v1.VolumeSnapshotService.KeepVolumeSnapshot:input_type -> skein.v1.KeepVolumeSnapshotRequest
+	9,  // 11: skein.v1.VolumeSnapshotService.SkipResyncSnapshot:input_type -> skein.v1.SkipResyncSnapshotRequest
+	11, // 12: skein.v1.VolumeSnapshotService.PreviewVolumeRevert:input_type -> skein.v1.PreviewVolumeRevertRequest
+	13, // 13: skein.v1.VolumeSnapshotService.RevertVolume:input_type -> skein.v1.RevertVolumeRequest
+	2,  // 14: skein.v1.VolumeSnapshotService.TakeVolumeSnapshot:output_type -> skein.v1.TakeVolumeSnapshotResponse
+	4,  // 15: skein.v1.VolumeSnapshotService.ListVolumeSnapshots:output_type -> skein.v1.ListVolumeSnapshotsResponse
+	6,  // 16: skein.v1.VolumeSnapshotService.DeleteVolumeSnapshot:output_type -> skein.v1.DeleteVolumeSnapshotResponse
+	8,  // 17: skein.v1.VolumeSnapshotService.KeepVolumeSnapshot:output_type -> skein.v1.KeepVolumeSnapshotResponse
+	10, // 18: skein.v1.VolumeSnapshotService.SkipResyncSnapshot:output_type -> skein.v1.SkipResyncSnapshotResponse
+	12, // 19: skein.v1.VolumeSnapshotService.PreviewVolumeRevert:output_type -> skein.v1.VolumeRevertPlan
+	14, // 20: skein.v1.VolumeSnapshotService.RevertVolume:output_type -> skein.v1.RevertVolumeResponse
+	14, // [14:21] is the sub-list for method output_type
+	7,  // [7:14] is the sub-list for method input_type
+	7,  // [7:7] is the sub-list for extension type_name
+	7,  // [7:7] is the sub-list for extension extendee
+	0,  // [0:7] is the sub-list for field type_name
 }
 
 func init() { file_skein_v1_volumesnapshot_proto_init() }
@@ -1175,6 +1254,7 @@ func file_skein_v1_volumesnapshot_proto_init() {
 		return
 	}
 	file_skein_v1_cluster_proto_init()
+	file_skein_v1_directorysnapshot_proto_init()
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{

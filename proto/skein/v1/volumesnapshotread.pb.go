@@ -7,11 +7,12 @@
 package skeinv1
 
 import (
-	protoreflect "google.golang.org/protobuf/reflect/protoreflect"
-	protoimpl "google.golang.org/protobuf/runtime/protoimpl"
 	reflect "reflect"
 	sync "sync"
 	unsafe "unsafe"
+
+	protoreflect "google.golang.org/protobuf/reflect/protoreflect"
+	protoimpl "google.golang.org/protobuf/runtime/protoimpl"
 )
 
 const (
@@ -24,9 +25,10 @@ const (
 type ReadSnapshotRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Namespace     string                 `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"`
-	Claim         string                 `protobuf:"bytes,2,opt,name=claim,proto3" json:"claim,omitempty"`
-	Snapshot      string                 `protobuf:"bytes,3,opt,name=snapshot,proto3" json:"snapshot,omitempty"` // name
-	Path          string                 `protobuf:"bytes,4,opt,name=path,proto3" json:"path,omitempty"`         // relative to the volume's root, even if it starts with a slash
+	Claim         string                 `protobuf:"bytes,2,opt,name=claim,proto3" json:"claim,omitempty"`                    // or a host path, as in VolumeSnapshotService
+	Snapshot      string                 `protobuf:"bytes,3,opt,name=snapshot,proto3" json:"snapshot,omitempty"`              // name
+	Path          string                 `protobuf:"bytes,4,opt,name=path,proto3" json:"path,omitempty"`                      // relative to the volume's root, even if it starts with a slash
+	RawPath       []byte                 `protobuf:"bytes,5,opt,name=raw_path,json=rawPath,proto3" json:"raw_path,omitempty"` // replaces a path that is not valid UTF-8
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -89,11 +91,19 @@ func (x *ReadSnapshotRequest) GetPath() string {
 	return ""
 }
 
+func (x *ReadSnapshotRequest) GetRawPath() []byte {
+	if x != nil {
+		return x.RawPath
+	}
+	return nil
+}
+
 type ReadLocalSnapshotRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Volume        string                 `protobuf:"bytes,1,opt,name=volume,proto3" json:"volume,omitempty"`     // volume ID
 	Snapshot      string                 `protobuf:"bytes,2,opt,name=snapshot,proto3" json:"snapshot,omitempty"` // snapshot ID
 	Path          string                 `protobuf:"bytes,3,opt,name=path,proto3" json:"path,omitempty"`
+	RawPath       []byte                 `protobuf:"bytes,4,opt,name=raw_path,json=rawPath,proto3" json:"raw_path,omitempty"` // as in ReadSnapshotRequest
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -147,6 +157,13 @@ func (x *ReadLocalSnapshotRequest) GetPath() string {
 		return x.Path
 	}
 	return ""
+}
+
+func (x *ReadLocalSnapshotRequest) GetRawPath() []byte {
+	if x != nil {
+		return x.RawPath
+	}
+	return nil
 }
 
 type ReadLocalSnapshotResponse struct {
@@ -210,28 +227,161 @@ func (x *ReadLocalSnapshotResponse) GetNotices() []string {
 	return nil
 }
 
+// A SnapshotListing has the entries of a directory in a snapshot, sorted by name.
+type SnapshotListing struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Entries       []*SnapshotEntry       `protobuf:"bytes,1,rep,name=entries,proto3" json:"entries,omitempty"`
+	Truncated     bool                   `protobuf:"varint,2,opt,name=truncated,proto3" json:"truncated,omitempty"` // the directory has more entries
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SnapshotListing) Reset() {
+	*x = SnapshotListing{}
+	mi := &file_skein_v1_volumesnapshotread_proto_msgTypes[3]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SnapshotListing) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SnapshotListing) ProtoMessage() {}
+
+func (x *SnapshotListing) ProtoReflect() protoreflect.Message {
+	mi := &file_skein_v1_volumesnapshotread_proto_msgTypes[3]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SnapshotListing.ProtoReflect.Descriptor instead.
+func (*SnapshotListing) Descriptor() ([]byte, []int) {
+	return file_skein_v1_volumesnapshotread_proto_rawDescGZIP(), []int{3}
+}
+
+func (x *SnapshotListing) GetEntries() []*SnapshotEntry {
+	if x != nil {
+		return x.Entries
+	}
+	return nil
+}
+
+func (x *SnapshotListing) GetTruncated() bool {
+	if x != nil {
+		return x.Truncated
+	}
+	return false
+}
+
+type SnapshotEntry struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Name          []byte                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	Mode          uint32                 `protobuf:"varint,2,opt,name=mode,proto3" json:"mode,omitempty"` // st_mode, including the file type
+	Size          int64                  `protobuf:"varint,3,opt,name=size,proto3" json:"size,omitempty"`
+	Modified      int64                  `protobuf:"varint,4,opt,name=modified,proto3" json:"modified,omitempty"` // in Unix seconds
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SnapshotEntry) Reset() {
+	*x = SnapshotEntry{}
+	mi := &file_skein_v1_volumesnapshotread_proto_msgTypes[4]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SnapshotEntry) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SnapshotEntry) ProtoMessage() {}
+
+func (x *SnapshotEntry) ProtoReflect() protoreflect.Message {
+	mi := &file_skein_v1_volumesnapshotread_proto_msgTypes[4]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SnapshotEntry.ProtoReflect.Descriptor instead.
+func (*SnapshotEntry) Descriptor() ([]byte, []int) {
+	return file_skein_v1_volumesnapshotread_proto_rawDescGZIP(), []int{4}
+}
+
+func (x *SnapshotEntry) GetName() []byte {
+	if x != nil {
+		return x.Name
+	}
+	return nil
+}
+
+func (x *SnapshotEntry) GetMode() uint32 {
+	if x != nil {
+		return x.Mode
+	}
+	return 0
+}
+
+func (x *SnapshotEntry) GetSize() int64 {
+	if x != nil {
+		return x.Size
+	}
+	return 0
+}
+
+func (x *SnapshotEntry) GetModified() int64 {
+	if x != nil {
+		return x.Modified
+	}
+	return 0
+}
+
 var File_skein_v1_volumesnapshotread_proto protoreflect.FileDescriptor
 
 const file_skein_v1_volumesnapshotread_proto_rawDesc = "" +
 	"\n" +
-	"!skein/v1/volumesnapshotread.proto\x12\bskein.v1\x1a\x15skein/v1/inside.proto\"y\n" +
+	"!skein/v1/volumesnapshotread.proto\x12\bskein.v1\x1a\x15skein/v1/inside.proto\"\x94\x01\n" +
 	"\x13ReadSnapshotRequest\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x14\n" +
 	"\x05claim\x18\x02 \x01(\tR\x05claim\x12\x1a\n" +
 	"\bsnapshot\x18\x03 \x01(\tR\bsnapshot\x12\x12\n" +
-	"\x04path\x18\x04 \x01(\tR\x04path\"b\n" +
+	"\x04path\x18\x04 \x01(\tR\x04path\x12\x19\n" +
+	"\braw_path\x18\x05 \x01(\fR\arawPath\"}\n" +
 	"\x18ReadLocalSnapshotRequest\x12\x16\n" +
 	"\x06volume\x18\x01 \x01(\tR\x06volume\x12\x1a\n" +
 	"\bsnapshot\x18\x02 \x01(\tR\bsnapshot\x12\x12\n" +
-	"\x04path\x18\x03 \x01(\tR\x04path\"_\n" +
+	"\x04path\x18\x03 \x01(\tR\x04path\x12\x19\n" +
+	"\braw_path\x18\x04 \x01(\fR\arawPath\"_\n" +
 	"\x19ReadLocalSnapshotResponse\x12\x14\n" +
 	"\x05chunk\x18\x01 \x01(\fR\x05chunk\x12\x12\n" +
 	"\x04done\x18\x02 \x01(\bR\x04done\x12\x18\n" +
-	"\anotices\x18\x03 \x03(\tR\anotices2g\n" +
+	"\anotices\x18\x03 \x03(\tR\anotices\"b\n" +
+	"\x0fSnapshotListing\x121\n" +
+	"\aentries\x18\x01 \x03(\v2\x17.skein.v1.SnapshotEntryR\aentries\x12\x1c\n" +
+	"\ttruncated\x18\x02 \x01(\bR\ttruncated\"g\n" +
+	"\rSnapshotEntry\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\fR\x04name\x12\x12\n" +
+	"\x04mode\x18\x02 \x01(\rR\x04mode\x12\x12\n" +
+	"\x04size\x18\x03 \x01(\x03R\x04size\x12\x1a\n" +
+	"\bmodified\x18\x04 \x01(\x03R\bmodified2\xb6\x01\n" +
 	"\x19VolumeSnapshotReadService\x12J\n" +
-	"\fReadSnapshot\x12\x1d.skein.v1.ReadSnapshotRequest\x1a\x19.skein.v1.CopyOutResponse0\x012\x7f\n" +
+	"\fReadSnapshot\x12\x1d.skein.v1.ReadSnapshotRequest\x1a\x19.skein.v1.CopyOutResponse0\x01\x12M\n" +
+	"\x11ListSnapshotFiles\x12\x1d.skein.v1.ReadSnapshotRequest\x1a\x19.skein.v1.SnapshotListing2\xd3\x01\n" +
 	"\x1dVolumeSnapshotReadPeerService\x12^\n" +
-	"\x11ReadLocalSnapshot\x12\".skein.v1.ReadLocalSnapshotRequest\x1a#.skein.v1.ReadLocalSnapshotResponse0\x01B\x9b\x01\n" +
+	"\x11ReadLocalSnapshot\x12\".skein.v1.ReadLocalSnapshotRequest\x1a#.skein.v1.ReadLocalSnapshotResponse0\x01\x12R\n" +
+	"\x11ListLocalSnapshot\x12\".skein.v1.ReadLocalSnapshotRequest\x1a\x19.skein.v1.SnapshotListingB\x9b\x01\n" +
 	"\fcom.skein.v1B\x17VolumesnapshotreadProtoP\x01Z1github.com/skein-dev/skein/proto/skein/v1;skeinv1\xa2\x02\x03SXX\xaa\x02\bSkein.V1\xca\x02\bSkein\\V1\xe2\x02\x14Skein\\V1\\GPBMetadata\xea\x02\tSkein::V1b\x06proto3"
 
 var (
@@ -246,23 +396,33 @@ func file_skein_v1_volumesnapshotread_proto_rawDescGZIP() []byte {
 	return file_skein_v1_volumesnapshotread_proto_rawDescData
 }
 
-var file_skein_v1_volumesnapshotread_proto_msgTypes = make([]protoimpl.MessageInfo, 3)
-var file_skein_v1_volumesnapshotread_proto_goTypes = []any{
-	(*ReadSnapshotRequest)(nil),       // 0: skein.v1.ReadSnapshotRequest
-	(*ReadLocalSnapshotRequest)(nil),  // 1: skein.v1.ReadLocalSnapshotRequest
-	(*ReadLocalSnapshotResponse)(nil), // 2: skein.v1.ReadLocalSnapshotResponse
-	(*CopyOutResponse)(nil),           // 3: skein.v1.CopyOutResponse
-}
+var (
+	file_skein_v1_volumesnapshotread_proto_msgTypes = make([]protoimpl.MessageInfo, 5)
+	file_skein_v1_volumesnapshotread_proto_goTypes  = []any{
+		(*ReadSnapshotRequest)(nil),       // 0: skein.v1.ReadSnapshotRequest
+		(*ReadLocalSnapshotRequest)(nil),  // 1: skein.v1.ReadLocalSnapshotRequest
+		(*ReadLocalSnapshotResponse)(nil), // 2: skein.v1.ReadLocalSnapshotResponse
+		(*SnapshotListing)(nil),           // 3: skein.v1.SnapshotListing
+		(*SnapshotEntry)(nil),             // 4: skein.v1.SnapshotEntry
+		(*CopyOutResponse)(nil),           // 5: skein.v1.CopyOutResponse
+	}
+)
+
 var file_skein_v1_volumesnapshotread_proto_depIdxs = []int32{
-	0, // 0: skein.v1.VolumeSnapshotReadService.ReadSnapshot:input_type -> skein.v1.ReadSnapshotRequest
-	1, // 1: skein.v1.VolumeSnapshotReadPeerService.ReadLocalSnapshot:input_type -> skein.v1.ReadLocalSnapshotRequest
-	3, // 2: skein.v1.VolumeSnapshotReadService.ReadSnapshot:output_type -> skein.v1.CopyOutResponse
-	2, // 3: skein.v1.VolumeSnapshotReadPeerService.ReadLocalSnapshot:output_type -> skein.v1.ReadLocalSnapshotResponse
-	2, // [2:4] is the sub-list for method output_type
-	0, // [0:2] is the sub-list for method input_type
-	0, // [0:0] is the sub-list for extension type_name
-	0, // [0:0] is the sub-list for extension extendee
-	0, // [0:0] is the sub-list for field type_name
+	4, // 0: skein.v1.SnapshotListing.entries:type_name -> skein.v1.SnapshotEntry
+	0, // 1: skein.v1.VolumeSnapshotReadService.ReadSnapshot:input_type -> skein.v1.ReadSnapshotRequest
+	0, // 2: skein.v1.VolumeSnapshotReadService.ListSnapshotFiles:input_type -> skein.v1.ReadSnapshotRequest
+	1, // 3: skein.v1.VolumeSnapshotReadPeerService.ReadLocalSnapshot:input_type -> skein.v1.ReadLocalSnapshotRequest
+	1, // 4: skein.v1.VolumeSnapshotReadPeerService.ListLocalSnapshot:input_type -> skein.v1.ReadLocalSnapshotRequest
+	5, // 5: skein.v1.VolumeSnapshotReadService.ReadSnapshot:output_type -> skein.v1.CopyOutResponse
+	3, // 6: skein.v1.VolumeSnapshotReadService.ListSnapshotFiles:output_type -> skein.v1.SnapshotListing
+	2, // 7: skein.v1.VolumeSnapshotReadPeerService.ReadLocalSnapshot:output_type -> skein.v1.ReadLocalSnapshotResponse
+	3, // 8: skein.v1.VolumeSnapshotReadPeerService.ListLocalSnapshot:output_type -> skein.v1.SnapshotListing
+	5, // [5:9] is the sub-list for method output_type
+	1, // [1:5] is the sub-list for method input_type
+	1, // [1:1] is the sub-list for extension type_name
+	1, // [1:1] is the sub-list for extension extendee
+	0, // [0:1] is the sub-list for field type_name
 }
 
 func init() { file_skein_v1_volumesnapshotread_proto_init() }
@@ -277,7 +437,7 @@ func file_skein_v1_volumesnapshotread_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_skein_v1_volumesnapshotread_proto_rawDesc), len(file_skein_v1_volumesnapshotread_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   3,
+			NumMessages:   5,
 			NumExtensions: 0,
 			NumServices:   2,
 		},

@@ -84,7 +84,7 @@ func (c *Catalog) put(h *Copy) ([]*logv1.Op, error) {
 		return nil, err
 	}
 
-	retention.Apply(h.History, object.SnapshotFinder(c.term.Store))
+	retention.Apply(h.History, object.SnapshotFinder(c.term.Store, h.Namespace))
 
 	contents, err := c.contentOps(h)
 	if err != nil {

@@ -249,7 +249,7 @@ func (c *Conflicts) hasMismatchedCode(h *release.History) (bool, error) {
 		return false, err
 	}
 	target := h.Numbered(u.To)
-	return target == nil || target.Fingerprint != plan.Fingerprint(live), nil
+	return u.RevertsDirectories() || target == nil || target.Fingerprint != plan.Fingerprint(live), nil
 }
 
 // HasOpenWork reports whether an earlier command would still change the live project, or a hold keeps

@@ -29,6 +29,13 @@ func MoveEndedDataUndo(rows *state.Store, sealer object.Sealer, h *release.Histo
 		}
 	}
 
+	if rel.Data.DirectoriesAre(storage.ClaimSaved) {
+		isMounted := func(name string) bool { return mounts.HostPaths[name] || mounts.Claims[name] }
+		if slices.ContainsFunc(rel.Data.Directories.Names, isMounted) {
+			return false
+		}
+	}
+
 	isReverted := func(entry storage.ReleaseClaim) bool {
 		_, mounted := mounts.Claims[entry.Claim]
 		_, exists := rows.Get(observe.ClaimKey(h.Namespace, entry.Claim))

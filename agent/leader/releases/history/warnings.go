@@ -23,6 +23,9 @@ func SnapshotWarnings(r *release.Release) (warnings []string) {
 		warnings = append(warnings, fmt.Sprintf("cannot take a snapshot of persistentvolumeclaim/%s, so an undo of this release cannot include the data: %s",
 			claim.Claim, claim.Problem))
 	}
+	if r.Data.DirectoriesAre(storage.ClaimFailed) {
+		warnings = append(warnings, "cannot take a snapshot of the directories, so an undo of this release cannot include them: "+r.Data.Directories.Problem)
+	}
 	return warnings
 }
 
@@ -30,6 +33,9 @@ func SnapshotWarnings(r *release.Release) (warnings []string) {
 func SnapshotFailure(r *release.Release) string {
 	if r == nil {
 		return ""
+	}
+	if r.Data.DirectoriesAre(storage.ClaimFailed) {
+		return "cannot take a snapshot of the directories: " + r.Data.Directories.Problem
 	}
 	failed := r.Data.In(storage.ClaimFailed)
 	if len(failed) == 0 {
@@ -45,7 +51,11 @@ func WithoutRefusedUndo(store *state.Store, namespace string, w *object.DataWarn
 		return w
 	}
 
-	for _, entry := range suggestedData(store, namespace, w).In(storage.ClaimNotMirrored) {
+	data := suggestedData(store, namespace, w)
+	if data.DirectoriesAre(storage.ClaimSaved) { // the warning has a command only if that snapshot has its claims
+		return w
+	}
+	for _, entry := range data.In(storage.ClaimNotMirrored) {
 		if needsSnapshot(store, namespace, entry.Claim) {
 			return &object.DataWarning{Text: w.Text + "; an undo cannot return it, because persistentvolumeclaim/" + entry.Claim +
 				` was not mirrored; "skein volume revert" returns a mirrored volume to its snapshot`}

@@ -1,6 +1,7 @@
 package retention
 
 import (
+	"cmp"
 	"slices"
 	"time"
 
@@ -20,7 +21,7 @@ func ForNamespace(histories []*release.History, find Finder) Reasons {
 	var ofDeployments []*Verdict
 
 	for _, h := range histories {
-		if pending := h.Pending(); pending != nil {
+		if pending := cmp.Or(h.Pending(), h.PendingDirectories()); pending != nil {
 			t.reasons[pending.Data.Request] = storage.KeepNewest
 		}
 
@@ -63,6 +64,10 @@ type tally struct {
 
 // add keeps the snapshots of a verdict, unless another History shares them and has done so.
 func (t tally) add(v *Verdict) {
+	if data := v.Release.Data; data.DirectoriesAre(storage.ClaimSaved) {
+		t.reasons[data.Directories.Snapshot] = v.Reason
+	}
+
 	isKept := func(claim storage.ReleaseClaim) bool { return t.reasons[claim.Snapshot] != "" }
 	for _, claim := range slices.DeleteFunc(v.claims(), isKept) {
 		t.reasons[claim.Snapshot] = v.Reason

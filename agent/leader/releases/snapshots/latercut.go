@@ -36,6 +36,9 @@ func (c *Controller) replaceableCut(h *history.Copy, r *release.Release) (*histo
 	if !open || previous == nil || len(previous.Data.In(storage.ClaimSaved)) == 0 || replacedBefore != nil {
 		return nil, nil, nil
 	}
+	if previous.Data.Directories != nil { // they would be from another instant
+		return nil, nil, nil
+	}
 
 	written, err := c.mayHaveWritten(project)
 	if written || err != nil {

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"sync"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
@@ -28,6 +29,7 @@ const pollInterval = 250 * time.Millisecond
 type Volumes interface {
 	SnapshotForRelease(ctx context.Context, req storage.ReleaseSnapshotRequest) ([]storage.ReleaseClaim, error)
 	RetainReleaseSnapshots(ctx context.Context, namespace string, reasons map[string]storage.KeepReason) error
+	JoinCut(ctx context.Context, node, id string, stage storage.CutStage) error
 }
 
 // A Controller manages the snapshots of releases. Only one goroutine may use it.
@@ -37,20 +39,29 @@ type Controller struct {
 	histories *history.Catalog
 	volumes   Volumes
 
+	directories Directories
+	wake        func(state.Key) // requests a call to Take
+	jobs        map[state.Key]*job
+	running     sync.WaitGroup
+
 	timers  observe.Timers[state.Key]
 	reasons map[string]retention.Reasons // as the volumes last received them, by namespace
 }
 
 // New returns a Controller for one term.
-func New(term *controller.Term, live *observe.Cluster, histories *history.Catalog, volumes Volumes) *Controller {
+func New(term *controller.Term, live *observe.Cluster, histories *history.Catalog, volumes Volumes, dirs Directories, wake func(state.Key)) *Controller {
 	return &Controller{
-		term: term, live: live, histories: histories, volumes: volumes,
+		term: term, live: live, histories: histories, volumes: volumes, directories: dirs, wake: wake, jobs: map[state.Key]*job{},
 		timers: observe.Timers[state.Key]{}, reasons: map[string]retention.Reasons{},
 	}
 }
 
 // Forget drops the state of a deleted History.
 func (c *Controller) Forget(key state.Key) {
+	if j := c.jobs[key]; j != nil {
+		j.cancel()
+	}
+	delete(c.jobs, key)
 	delete(c.timers, key)
 	delete(c.reasons, key.Namespace)
 }
@@ -66,7 +77,31 @@ const (
 
 // Take has the pending snapshots of a History taken, and records the result.
 func (c *Controller) Take(ctx context.Context, h *history.Copy) (time.Duration, error) {
-	r := h.Pending()
+	if r := h.PendingDirectories(); r != nil {
+		recorded, err := c.takeDirectories(ctx, h, r)
+		if recorded && err == nil {
+			err = c.DeleteUnused(ctx, h.Namespace)
+		}
+
+		// While the project runs, the job also covers the mirrored volumes.
+		hasOwnCut := r.Data.AfterStop && len(r.Data.In(storage.ClaimPending)) > 0
+		if recorded || err != nil || !hasOwnCut {
+			return 0, err
+		}
+	}
+	return c.takeClaims(ctx, h, h.Pending())
+}
+
+// snapshotName returns the name for the snapshot of the data that r leaves.
+func snapshotName(h *history.Copy, r *release.Release) string {
+	if h.IsProject() {
+		return fmt.Sprint("before-release-", r.Number+1)
+	}
+	return fmt.Sprint("before-revision-", r.Next)
+}
+
+// takeClaims is Take for the mirrored volumes.
+func (c *Controller) takeClaims(ctx context.Context, h *history.Copy, r *release.Release) (time.Duration, error) {
 	data := r.Data
 	extended, err := c.extendToProject(h, r)
 	if err != nil {
@@ -83,9 +118,8 @@ func (c *Controller) Take(ctx context.Context, h *history.Copy) (time.Duration, 
 	}
 
 	req := storage.ReleaseSnapshotRequest{Namespace: h.Namespace, Request: data.Request, Final: elapsed >= snapshotStartTimeout}
-	req.Name = fmt.Sprint("before-revision-", r.Next)
+	req.Name = snapshotName(h, r)
 	if h.IsProject() {
-		req.Name = fmt.Sprint("before-release-", r.Number+1)
 		req.Final = elapsed >= timeout
 	}
 	for _, claim := range data.Claims {
@@ -150,7 +184,7 @@ func (c *Controller) recordSnapshots(ctx context.Context, h *history.Copy, r *re
 // stale afterwards.
 func (c *Controller) UpdateRetention(ctx context.Context, h *history.Copy) (changed bool, err error) {
 	count := len(h.Releases)
-	retention.Apply(h.History, object.SnapshotFinder(c.term.Store))
+	retention.Apply(h.History, object.SnapshotFinder(c.term.Store, h.Namespace))
 	if len(h.Releases) < count { // this frees their Contents and images
 		return true, c.histories.Update(ctx, h.Key(), func(current *history.Copy) error {
 			if current.UID != h.UID {
@@ -176,17 +210,27 @@ func (c *Controller) keepReasons(namespace string) (retention.Reasons, error) {
 		}
 		histories = append(histories, h)
 	}
-	return retention.ForNamespace(histories, object.SnapshotFinder(c.term.Store)), nil
+
+	reasons := retention.ForNamespace(histories, object.SnapshotFinder(c.term.Store, namespace))
+	if j := c.jobs[object.ProjectHistoryKey(namespace)]; j != nil {
+		for attempt := range maxAttempts {
+			reasons[j.attemptRequest(attempt)] = storage.KeepNewest
+		}
+	}
+	return reasons, nil
 }
 
 // DeleteUnused deletes the snapshots of releases that no History keeps. Only the queue's
-// goroutine starts such snapshots, so none can appear meanwhile.
+// goroutine and its jobs start such snapshots, so none without a reason can appear meanwhile.
 func (c *Controller) DeleteUnused(ctx context.Context, namespace string) error {
 	reasons, err := c.keepReasons(namespace)
 	if err != nil {
 		return err
 	}
 	if err := c.volumes.RetainReleaseSnapshots(ctx, namespace, reasons); err != nil {
+		return err
+	}
+	if err := c.directories.Retain(ctx, namespace, reasons); err != nil {
 		return err
 	}
 	c.reasons[namespace] = reasons

@@ -24,12 +24,15 @@ func (p *planner) prepare() {
 	if p.t.Overlay != nil && !p.succeeds(CheckOverlay, "cannot rehearse the release") {
 		return
 	}
+	if !p.refreshesDirectories() {
+		return
+	}
 	exam, done := p.poll(Examine)
 	if !done {
 		return
 	}
 
-	waited := p.seen.Elapsed - p.seen.Results[Pull].At
+	waited := p.seen.Elapsed - max(p.seen.Results[Pull].At, p.seen.Results[ReadDirectories].At)
 	switch {
 	case exam.Refusal != nil:
 		p.reject(release.VerdictAborted, exam.Refusal)
@@ -100,6 +103,7 @@ func (p *planner) close() {
 	previous := p.h.Numbered(p.t.Previous)
 	previous.Data = release.PendingData(p.seen.NewID, slices.Compact(claims))
 	previous.Data.AfterStop = true
+	p.requestDirectories(previous.Data)
 	p.actions.Capture = previous.Number // a stopped service must stay so after an undo
 }
 
@@ -107,6 +111,10 @@ func (p *planner) close() {
 func (p *planner) save() {
 	if p.h.Pending() != nil {
 		p.actions.Delay = pollInterval
+		return
+	}
+
+	if p.directoriesFailed() {
 		return
 	}
 

@@ -158,6 +158,7 @@ func (p *planner) reject(verdict release.Verdict, problem *release.Problem) {
 	p.h.Run = nil
 
 	if p.t.In(release.TrialStarting, release.TrialResetting) {
+		p.forgetDirectories()
 		enterPhase(p.t, release.TrialUndoing)
 		p.h.Head().Ended = p.stamp()
 		p.actions.Capture = p.t.Number

@@ -12,17 +12,18 @@ type Task string
 
 // The tasks.
 const (
-	Pull         Task = "pull"          // give the nodes the new images
-	CheckOverlay Task = "check overlay" // ask the nodes whether they can mount it
-	Examine      Task = "examine"       // check that the project is healthy and idle, and record its baseline
-	Confirm      Task = "confirm"       // wait until all nodes enforce the stored closure
-	Drain        Task = "drain"         // wait until the running requests have finished
-	StopInOrder  Task = "stop in order" // stop the Pods on which no running one depends
-	StopAll      Task = "stop all"
-	ClearUsers   Task = "clear users" // delete waiting scheduled Jobs, and check for other users of the claims
-	Judge        Task = "judge"       // observe the running version once
-	ReadLog      Task = "read log"
-	PlanRevert   Task = "plan revert" // check that the volumes can return
+	Pull            Task = "pull"             // give the nodes the new images
+	CheckOverlay    Task = "check overlay"    // ask the nodes whether they can mount it
+	ReadDirectories Task = "read directories" // refresh the bases of their snapshot
+	Examine         Task = "examine"          // check that the project is healthy and idle, and record its baseline
+	Confirm         Task = "confirm"          // wait until all nodes enforce the stored closure
+	Drain           Task = "drain"            // wait until the running requests have finished
+	StopInOrder     Task = "stop in order"    // stop the Pods on which no running one depends
+	StopAll         Task = "stop all"
+	ClearUsers      Task = "clear users" // delete waiting scheduled Jobs, and check for other users of the claims
+	Judge           Task = "judge"       // observe the running version once
+	ReadLog         Task = "read log"
+	PlanRevert      Task = "plan revert" // check that the volumes can return
 
 	WatchOverlay Task = "watch overlay" // ask the nodes whether it is intact and has room
 	FindBlocked  Task = "find blocked"  // ask the nodes what the closed run could not reach

@@ -58,7 +58,7 @@ func (p *planner) reset() {
 	}
 	p.t.Overlaid = false
 
-	if p.completes(Revert) && p.completes(Reset) {
+	if p.completes(Revert) && p.completes(Reset) && p.hasDirectories() {
 		enterPhase(p.t, release.TrialRepeating)
 	}
 }

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/skein-dev/skein/agent/leader/releases/plan"
+	"github.com/skein-dev/skein/agent/object/directory"
 	"github.com/skein-dev/skein/agent/object/release"
 	"github.com/skein-dev/skein/agent/object/storage"
 	"github.com/skein-dev/skein/agent/store"
@@ -24,10 +25,12 @@ type Task string
 
 // The tasks.
 const (
-	StopPods     Task = "stop pods"
-	Revert       Task = "revert" // request the revert of all volumes
-	WriteObjects Task = "write objects"
-	AddRun       Task = "add run" // give the History the run that continues the undo
+	StopPods          Task = "stop pods"
+	Revert            Task = "revert"             // request the revert of all volumes
+	SaveDirectories   Task = "save directories"   // request their revert, which first saves their present state
+	RevertDirectories Task = "revert directories" // let that revert change the files
+	WriteObjects      Task = "write objects"
+	AddRun            Task = "add run" // give the History the run that continues the undo
 )
 
 // A Result is the outcome of a Task.
@@ -44,6 +47,7 @@ type Observed struct {
 	Elapsed      time.Duration                   // for how long this leader has seen the undo
 	SinceRefusal time.Duration                   // of a task
 	Mirrors      map[string]*storage.MirrorState // by volume; nil if it was deleted
+	Directories  *directory.State                // set if the undo has directories
 	Results      map[Task]Result                 // since the last decision without a task
 }
 
@@ -122,6 +126,10 @@ func (p *planner) restore() {
 	}
 	if stop.Running != "" {
 		p.wait("waiting for pod " + stop.Running + " to stop")
+		return
+	}
+
+	if !p.hasRevertedDirectories() {
 		return
 	}
 

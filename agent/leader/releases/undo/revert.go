@@ -19,6 +19,13 @@ func (p *planner) startRevert() {
 	if _, done := p.need(StopPods); !done {
 		return
 	}
+	if !p.hasSavedDirectories() {
+		return
+	}
+	if len(p.u.Claims) == 0 && p.u.Directories != nil {
+		CommitToTarget(p.h, p.recordSetAside(), p.seen.Now)
+		return
+	}
 	if len(p.u.Claims) == 0 { // all data was under an overlay
 		CommitToTarget(p.h, nil, p.seen.Now)
 		return
@@ -94,6 +101,8 @@ func (p *planner) recordSetAside() *release.Data {
 		}
 		data.Claims = append(data.Claims, entry)
 	}
+
+	p.recordDirectories(data)
 
 	for _, claim := range p.u.Kept { // they must not prevent the undo of this undo
 		data.Claims = append(data.Claims, storage.ReleaseClaim{Claim: claim, State: storage.ClaimKept})

@@ -28,16 +28,17 @@ type Volumes interface {
 
 // A Checker checks requests for undos.
 type Checker struct {
-	term      *controller.Term
-	live      *observe.Cluster
-	histories *history.Catalog
-	writer    *write.Client
-	volumes   Volumes
+	term        *controller.Term
+	live        *observe.Cluster
+	histories   *history.Catalog
+	writer      *write.Client
+	volumes     Volumes
+	directories Directories
 }
 
 // New returns a Checker for one term.
-func New(term *controller.Term, live *observe.Cluster, histories *history.Catalog, writer *write.Client, volumes Volumes) *Checker {
-	return &Checker{term: term, live: live, histories: histories, writer: writer, volumes: volumes}
+func New(term *controller.Term, live *observe.Cluster, histories *history.Catalog, writer *write.Client, volumes Volumes, dirs Directories) *Checker {
+	return &Checker{term: term, live: live, histories: histories, writer: writer, volumes: volumes, directories: dirs}
 }
 
 // A Request is a user's request for an undo or its preview.
@@ -59,6 +60,8 @@ type target struct {
 	data   *release.Data // may be nil
 	saved  plan.Objects
 	live   plan.Objects
+
+	directories *directoryChoice
 }
 
 // Check returns the intent and the effects of an undo. It prepares h for that intent.
@@ -79,6 +82,10 @@ func (c *Checker) Check(ctx context.Context, h *history.Copy, req Request) (*rel
 	if err := c.checkClaimsExist(h, t); err != nil {
 		return nil, nil, err
 	}
+	t.directories, err = c.chooseDirectories(h, t, req)
+	if err != nil {
+		return nil, nil, err
+	}
 	claims, dataErr := c.claimsToRevert(h, t)
 	out.HasData = dataErr == nil
 	if req.GetData() {
@@ -87,7 +94,7 @@ func (c *Checker) Check(ctx context.Context, h *history.Copy, req Request) (*rel
 		}
 		t.undo.Claims = claims
 		t.undo.Discard = req.GetDiscard()
-		if err := c.planData(ctx, h, t, out); err != nil {
+		if err := c.planData(ctx, h, t, req, out); err != nil {
 			return nil, nil, err
 		}
 	}

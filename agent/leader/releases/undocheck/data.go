@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"maps"
+	"path"
 	"slices"
 	"strconv"
 	"strings"
@@ -36,7 +37,7 @@ func (c *Checker) claimsToRevert(h *history.Copy, t *target) (claims []storage.R
 	mounts := object.MountsOf(c.term.Store, t.saved...)
 	for _, name := range slices.Sorted(maps.Keys(mounts.Claims)) {
 		entry := t.data.Claim(name)
-		if c.returnsAsFile(h, t, name) {
+		if slices.Contains(t.directories.names, name) || c.returnsAsFile(h, t, name) {
 			continue
 		}
 
@@ -65,8 +66,8 @@ func (c *Checker) claimsToRevert(h *history.Copy, t *target) (claims []storage.R
 		}
 	}
 
-	if len(claims) == 0 {
-		return nil, history.Refuse(codeOnlyHint(h, t), "%s of %s has no data in a mirrored volume", h.Label(t.undo.To), h.Subject())
+	if len(claims)+len(t.directories.names) == 0 {
+		return nil, c.refuseNoData(h, t)
 	}
 	return claims, nil
 }
@@ -75,35 +76,20 @@ func (c *Checker) hasSnapshot(h *history.Copy, entry storage.ReleaseClaim) bool 
 	return !object.DataKeptUntil(c.term.Store, h.Namespace, &release.Data{Claims: []storage.ReleaseClaim{entry}}).IsZero()
 }
 
-// planData adds the effects of reverting the target's claims to out.
-func (c *Checker) planData(ctx context.Context, h *history.Copy, t *target, out *skeinv1.UndoPlan) error {
-	for _, claim := range t.undo.Claims {
-		out.Claims = append(out.Claims, claim.Claim)
-	}
-
-	all := object.MountsOf(c.term.Store, slices.Concat(t.saved, t.live)...)
-	for _, name := range all.WritableClaims() {
-		if !slices.Contains(out.GetClaims(), name) {
-			t.undo.Kept = append(t.undo.Kept, name)
-			if !c.returnsAsFile(h, t, name) {
-				out.Kept = append(out.Kept, "persistentvolumeclaim/"+name)
-			}
-		}
-	}
-	out.Kept = append(out.Kept, all.WritableHostPaths()...)
-
-	request := storage.UndoRevertRequest{Namespace: h.Namespace, Claims: t.undo.Claims, Preview: true, Discard: t.undo.Discard}
-	revert, err := c.volumes.RevertForUndo(ctx, request)
-	if err != nil {
+// planData adds the effects of reverting the target's claims and directories to out.
+func (c *Checker) planData(ctx context.Context, h *history.Copy, t *target, req Request, out *skeinv1.UndoPlan) error {
+	out.Discards = t.undo.Discard
+	if err := c.planClaims(ctx, h, t, out); err != nil {
 		return err
 	}
-	out.SnapshotAt = revert.At.Unix()
-	out.Bytes = revert.Bytes
-	out.Discards = t.undo.Discard
-	out.DiscardedSnapshots = revert.Discarded
+	if err := c.planDirectories(ctx, h, t, req, out); err != nil {
+		return err
+	}
+	if !t.undo.WithData() {
+		return c.refuseNoData(h, t)
+	}
+	c.listKept(h, t, out)
 
-	out.Pods = revert.Pods
-	out.Moves = revert.Moves
 	preview := *h.History
 	preview.Undo = &t.undo
 	for _, pod := range c.live.KeptStopped(&preview) {
@@ -112,6 +98,54 @@ func (c *Checker) planData(ctx context.Context, h *history.Copy, t *target, out 
 	slices.Sort(out.GetPods())
 	out.Pods = slices.Compact(out.GetPods())
 	return nil
+}
+
+func (c *Checker) planClaims(ctx context.Context, h *history.Copy, t *target, out *skeinv1.UndoPlan) error {
+	if len(t.undo.Claims) == 0 {
+		return nil
+	}
+	for _, claim := range t.undo.Claims {
+		out.Claims = append(out.Claims, claim.Claim)
+	}
+
+	request := storage.UndoRevertRequest{Namespace: h.Namespace, Claims: t.undo.Claims, Preview: true, Discard: t.undo.Discard}
+	revert, err := c.volumes.RevertForUndo(ctx, request)
+	if err != nil {
+		return err
+	}
+	out.SnapshotAt = revert.At.Unix()
+	out.Bytes = revert.Bytes
+	out.DiscardedSnapshots = revert.Discarded
+	out.Pods = revert.Pods
+	out.Moves = revert.Moves
+	return nil
+}
+
+// listKept adds the writable claims and host paths that the undo does not revert.
+func (c *Checker) listKept(h *history.Copy, t *target, out *skeinv1.UndoPlan) {
+	out.KeptReasons = map[string]string{}
+	keep := func(name, label string) {
+		out.Kept = append(out.Kept, label)
+		if reason := t.directories.kept[name]; reason != "" {
+			out.KeptReasons[label] = reason
+		}
+	}
+
+	all := object.MountsOf(c.term.Store, slices.Concat(t.saved, t.live)...)
+	for _, name := range all.WritableClaims() {
+		if t.undo.Reverts(name) {
+			continue
+		}
+		t.undo.Kept = append(t.undo.Kept, name)
+		if !c.returnsAsFile(h, t, name) {
+			keep(name, "persistentvolumeclaim/"+name)
+		}
+	}
+	for _, name := range all.WritableHostPaths() {
+		if !t.undo.Reverts(path.Clean(name)) {
+			keep(path.Clean(name), name)
+		}
+	}
 }
 
 func codeOnlyHint(h *history.Copy, t *target) string {
@@ -132,6 +166,10 @@ func (c *Checker) checkMayKeep(h *history.Copy, t *target, claim string) error {
 	switch {
 	case pv == nil || !storage.IsManaged(pv), entry != nil && (entry.State == storage.ClaimEmpty || entry.State == storage.ClaimKept):
 		return nil
+	case t.directories.wasUnused(claim):
+		return nil
+	case t.directories.kept[claim] != "":
+		return history.Refuse(c.otherDataHint(h, t, claim), "persistentvolumeclaim/%s cannot return to %s: %s", claim, label, t.directories.kept[claim])
 	case !storage.OwnershipOf(pv).Mirrored:
 		hint := codeOnlyHint(h, t)
 		if len(t.data.In(storage.ClaimSaved)) > 0 {
@@ -145,7 +183,7 @@ func (c *Checker) checkMayKeep(h *history.Copy, t *target, claim string) error {
 	return history.Refuse(c.otherDataHint(h, t, claim), "no snapshot of persistentvolumeclaim/%s with the data of %s is kept", claim, label)
 }
 
-// otherDataHint returns the ways out for a target that lacks a snapshot of claim.
+// otherDataHint returns the ways out for a target that lacks a snapshot of a claim or a host path.
 func (c *Checker) otherDataHint(h *history.Copy, t *target, claim string) string {
 	var numbers []string
 	for _, r := range h.Releases {
@@ -153,7 +191,8 @@ func (c *Checker) otherDataHint(h *history.Copy, t *target, claim string) string
 			continue
 		}
 		isKept := !object.DataKeptUntil(c.term.Store, h.Namespace, r.Data).IsZero()
-		if isKept && c.allowsUndo(h, r.Data.Claim(claim)) {
+		canReturn := c.allowsUndo(h, r.Data.Claim(claim)) || c.hasDirectory(h, r.Data, claim)
+		if isKept && canReturn {
 			numbers = append(numbers, strconv.FormatInt(r.Number, 10))
 		}
 	}

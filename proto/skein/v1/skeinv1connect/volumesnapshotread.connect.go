@@ -5,10 +5,11 @@
 package skeinv1connect
 
 import (
-	connect "connectrpc.com/connect/v2"
 	context "context"
-	v1 "github.com/skein-dev/skein/proto/skein/v1"
 	sync "sync"
+
+	connect "connectrpc.com/connect/v2"
+	v1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
 const (
@@ -31,9 +32,15 @@ const (
 	// VolumeSnapshotReadServiceReadSnapshotProcedure is the procedure name of the
 	// VolumeSnapshotReadService's ReadSnapshot RPC.
 	VolumeSnapshotReadServiceReadSnapshotProcedure = "/skein.v1.VolumeSnapshotReadService/ReadSnapshot"
+	// VolumeSnapshotReadServiceListSnapshotFilesProcedure is the procedure name of the
+	// VolumeSnapshotReadService's ListSnapshotFiles RPC.
+	VolumeSnapshotReadServiceListSnapshotFilesProcedure = "/skein.v1.VolumeSnapshotReadService/ListSnapshotFiles"
 	// VolumeSnapshotReadPeerServiceReadLocalSnapshotProcedure is the procedure name of the
 	// VolumeSnapshotReadPeerService's ReadLocalSnapshot RPC.
 	VolumeSnapshotReadPeerServiceReadLocalSnapshotProcedure = "/skein.v1.VolumeSnapshotReadPeerService/ReadLocalSnapshot"
+	// VolumeSnapshotReadPeerServiceListLocalSnapshotProcedure is the procedure name of the
+	// VolumeSnapshotReadPeerService's ListLocalSnapshot RPC.
+	VolumeSnapshotReadPeerServiceListLocalSnapshotProcedure = "/skein.v1.VolumeSnapshotReadPeerService/ListLocalSnapshot"
 )
 
 var (
@@ -44,6 +51,13 @@ var (
 			Procedure:  VolumeSnapshotReadServiceReadSnapshotProcedure,
 		}
 	})
+	volumeSnapshotReadServiceListSnapshotFilesSpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     v1.File_skein_v1_volumesnapshotread_proto.Services().ByName("VolumeSnapshotReadService").Methods().ByName("ListSnapshotFiles"),
+			Procedure:  VolumeSnapshotReadServiceListSnapshotFilesProcedure,
+		}
+	})
 )
 
 // VolumeSnapshotReadServiceClient is a client for the skein.v1.VolumeSnapshotReadService service.
@@ -51,6 +65,8 @@ type VolumeSnapshotReadServiceClient interface {
 	// ReadSnapshot streams a file or directory as a tar archive, like InsideService.CopyOut. The
 	// archive is valid only if the stream ends without an error.
 	ReadSnapshot(context.Context, *v1.ReadSnapshotRequest) (VolumeSnapshotReadServiceReadSnapshotClientStream, error)
+	// ListSnapshotFiles returns the entries of a directory.
+	ListSnapshotFiles(context.Context, *v1.ReadSnapshotRequest) (*v1.SnapshotListing, error)
 }
 
 // NewVolumeSnapshotReadServiceClient constructs a client for the skein.v1.VolumeSnapshotReadService
@@ -86,6 +102,8 @@ type VolumeSnapshotReadServiceHandler interface {
 	// ReadSnapshot streams a file or directory as a tar archive, like InsideService.CopyOut. The
 	// archive is valid only if the stream ends without an error.
 	ReadSnapshot(context.Context, *v1.ReadSnapshotRequest, VolumeSnapshotReadServiceReadSnapshotServerStream) error
+	// ListSnapshotFiles returns the entries of a directory.
+	ListSnapshotFiles(context.Context, *v1.ReadSnapshotRequest) (*v1.SnapshotListing, error)
 }
 
 // RegisterVolumeSnapshotReadServiceHandler registers svc as the skein.v1.VolumeSnapshotReadService
@@ -94,6 +112,7 @@ func RegisterVolumeSnapshotReadServiceHandler(server *connect.Server, svc Volume
 	adapter := volumeSnapshotReadServiceHandler{svc: svc}
 	server.Register(
 		connect.Method{Spec: volumeSnapshotReadServiceReadSnapshotSpec(), Handler: adapter.readSnapshot},
+		connect.Method{Spec: volumeSnapshotReadServiceListSnapshotFilesSpec(), Handler: adapter.listSnapshotFiles},
 	)
 }
 
@@ -120,6 +139,10 @@ func (UnimplementedVolumeSnapshotReadServiceHandler) ReadSnapshot(context.Contex
 	return connect.NewError(connect.CodeUnimplemented, "skein.v1.VolumeSnapshotReadService.ReadSnapshot is not implemented")
 }
 
+func (UnimplementedVolumeSnapshotReadServiceHandler) ListSnapshotFiles(context.Context, *v1.ReadSnapshotRequest) (*v1.SnapshotListing, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, "skein.v1.VolumeSnapshotReadService.ListSnapshotFiles is not implemented")
+}
+
 type volumeSnapshotReadServiceClient struct {
 	client *connect.Client
 }
@@ -130,6 +153,14 @@ func (c *volumeSnapshotReadServiceClient) ReadSnapshot(ctx context.Context, req 
 		return VolumeSnapshotReadServiceReadSnapshotClientStream{}, err
 	}
 	return VolumeSnapshotReadServiceReadSnapshotClientStream{stream: stream}, nil
+}
+
+func (c *volumeSnapshotReadServiceClient) ListSnapshotFiles(ctx context.Context, req *v1.ReadSnapshotRequest) (*v1.SnapshotListing, error) {
+	var res v1.SnapshotListing
+	if err := c.client.CallUnary(ctx, volumeSnapshotReadServiceListSnapshotFilesSpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
 }
 
 type volumeSnapshotReadServiceHandler struct {
@@ -144,6 +175,18 @@ func (h volumeSnapshotReadServiceHandler) readSnapshot(ctx context.Context, _ co
 	return h.svc.ReadSnapshot(ctx, &req, VolumeSnapshotReadServiceReadSnapshotServerStream{stream: stream})
 }
 
+func (h volumeSnapshotReadServiceHandler) listSnapshotFiles(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req v1.ReadSnapshotRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.ListSnapshotFiles(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
+}
+
 var (
 	volumeSnapshotReadPeerServiceReadLocalSnapshotSpec = sync.OnceValue(func() connect.Spec {
 		return connect.Spec{
@@ -152,12 +195,20 @@ var (
 			Procedure:  VolumeSnapshotReadPeerServiceReadLocalSnapshotProcedure,
 		}
 	})
+	volumeSnapshotReadPeerServiceListLocalSnapshotSpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     v1.File_skein_v1_volumesnapshotread_proto.Services().ByName("VolumeSnapshotReadPeerService").Methods().ByName("ListLocalSnapshot"),
+			Procedure:  VolumeSnapshotReadPeerServiceListLocalSnapshotProcedure,
+		}
+	})
 )
 
 // VolumeSnapshotReadPeerServiceClient is a client for the skein.v1.VolumeSnapshotReadPeerService
 // service.
 type VolumeSnapshotReadPeerServiceClient interface {
 	ReadLocalSnapshot(context.Context, *v1.ReadLocalSnapshotRequest) (VolumeSnapshotReadPeerServiceReadLocalSnapshotClientStream, error)
+	ListLocalSnapshot(context.Context, *v1.ReadLocalSnapshotRequest) (*v1.SnapshotListing, error)
 }
 
 // NewVolumeSnapshotReadPeerServiceClient constructs a client for the
@@ -192,6 +243,7 @@ func (s VolumeSnapshotReadPeerServiceReadLocalSnapshotClientStream) Close() erro
 // skein.v1.VolumeSnapshotReadPeerService service.
 type VolumeSnapshotReadPeerServiceHandler interface {
 	ReadLocalSnapshot(context.Context, *v1.ReadLocalSnapshotRequest, VolumeSnapshotReadPeerServiceReadLocalSnapshotServerStream) error
+	ListLocalSnapshot(context.Context, *v1.ReadLocalSnapshotRequest) (*v1.SnapshotListing, error)
 }
 
 // RegisterVolumeSnapshotReadPeerServiceHandler registers svc as the
@@ -200,6 +252,7 @@ func RegisterVolumeSnapshotReadPeerServiceHandler(server *connect.Server, svc Vo
 	adapter := volumeSnapshotReadPeerServiceHandler{svc: svc}
 	server.Register(
 		connect.Method{Spec: volumeSnapshotReadPeerServiceReadLocalSnapshotSpec(), Handler: adapter.readLocalSnapshot},
+		connect.Method{Spec: volumeSnapshotReadPeerServiceListLocalSnapshotSpec(), Handler: adapter.listLocalSnapshot},
 	)
 }
 
@@ -226,6 +279,10 @@ func (UnimplementedVolumeSnapshotReadPeerServiceHandler) ReadLocalSnapshot(conte
 	return connect.NewError(connect.CodeUnimplemented, "skein.v1.VolumeSnapshotReadPeerService.ReadLocalSnapshot is not implemented")
 }
 
+func (UnimplementedVolumeSnapshotReadPeerServiceHandler) ListLocalSnapshot(context.Context, *v1.ReadLocalSnapshotRequest) (*v1.SnapshotListing, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, "skein.v1.VolumeSnapshotReadPeerService.ListLocalSnapshot is not implemented")
+}
+
 type volumeSnapshotReadPeerServiceClient struct {
 	client *connect.Client
 }
@@ -238,6 +295,14 @@ func (c *volumeSnapshotReadPeerServiceClient) ReadLocalSnapshot(ctx context.Cont
 	return VolumeSnapshotReadPeerServiceReadLocalSnapshotClientStream{stream: stream}, nil
 }
 
+func (c *volumeSnapshotReadPeerServiceClient) ListLocalSnapshot(ctx context.Context, req *v1.ReadLocalSnapshotRequest) (*v1.SnapshotListing, error) {
+	var res v1.SnapshotListing
+	if err := c.client.CallUnary(ctx, volumeSnapshotReadPeerServiceListLocalSnapshotSpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
 type volumeSnapshotReadPeerServiceHandler struct {
 	svc VolumeSnapshotReadPeerServiceHandler
 }
@@ -248,4 +313,16 @@ func (h volumeSnapshotReadPeerServiceHandler) readLocalSnapshot(ctx context.Cont
 		return err
 	}
 	return h.svc.ReadLocalSnapshot(ctx, &req, VolumeSnapshotReadPeerServiceReadLocalSnapshotServerStream{stream: stream})
+}
+
+func (h volumeSnapshotReadPeerServiceHandler) listLocalSnapshot(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req v1.ReadLocalSnapshotRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.ListLocalSnapshot(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
 }

@@ -229,7 +229,7 @@ func (rv *Reverter) awaitRelease(g *model.Group) {
 	}
 
 	fallback := rv.Snapshots.StartCut(toSave, storage.Snapshot{
-		Name:    snapshots.UnusedName(toSave, "before-revert-"+snapshots.TimeName(rv.View.Now)),
+		Name:    snapshots.UnusedName(toSave, storage.SetAsideName(rv.View.Now)),
 		Reason:  storage.SnapshotBeforeRevert,
 		Expires: rv.View.Stamp().Add(storage.KeepDeleted),
 	})

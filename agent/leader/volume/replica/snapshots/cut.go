@@ -48,7 +48,7 @@ func (m *Manager) Request(v *model.Volume, req storage.SnapshotRequest) (storage
 
 	name := req.Name
 	if name == "" {
-		name = UnusedName(g.Volumes, TimeName(m.View.Now))
+		name = UnusedName(g.Volumes, storage.TimeName(m.View.Now))
 	}
 	if other := namedIn(g.Volumes, name); other != nil {
 		return storage.SnapshotPlan{}, refuse.Errorf("choose another name, or "+refuse.DeleteSnapshotHint(other),

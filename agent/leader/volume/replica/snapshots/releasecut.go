@@ -73,11 +73,13 @@ func (m *Manager) advanceReleaseCut(volumes []*model.Volume, req storage.Release
 
 	var err error
 	if !found {
-		err = m.startReleaseCut(volumes, req)
+		snapshot, err = m.startReleaseCut(volumes, req)
 	}
 	transient, mayPass := errors.AsType[refuse.TransientError](err)
 
 	switch {
+	case err == nil && req.Partner:
+		return storage.ReleaseClaim{State: storage.ClaimPending, Snapshot: snapshot.ID}
 	case err == nil:
 		return storage.ReleaseClaim{State: storage.ClaimPending, Problem: m.describeCutWait(volumes)}
 	case !mayPass:
@@ -132,12 +134,15 @@ func ownersOf(volumes []*model.Volume) []string {
 }
 
 // startReleaseCut starts one snapshot of all volumes.
-func (m *Manager) startReleaseCut(volumes []*model.Volume, req storage.ReleaseSnapshotRequest) error {
+func (m *Manager) startReleaseCut(volumes []*model.Volume, req storage.ReleaseSnapshotRequest) (storage.Snapshot, error) {
 	if err := m.checkReleaseCut(volumes, req); err != nil {
-		return err
+		return storage.Snapshot{}, err
 	}
 
 	nodes := ownersOf(volumes)
+	if req.Partner {
+		nodes = append(nodes, storage.CutPartner)
+	}
 	snapshot := m.StartCut(volumes, storage.Snapshot{
 		Name:    UnusedName(volumes, req.Name),
 		Reason:  storage.SnapshotBeforeRelease,
@@ -154,7 +159,7 @@ func (m *Manager) startReleaseCut(volumes []*model.Volume, req storage.ReleaseSn
 		g := v.Group.Filter(func(other *model.Volume) bool { return slices.Contains(volumes, other) })
 		v.State.Mirror.Snapshot(snapshot.ID).Volumes = model.VolumeNames(g.Volumes)
 	}
-	return nil
+	return snapshot, nil
 }
 
 // checkReleaseCut returns an error unless an attempt can start now. That is a TransientError only if

@@ -240,7 +240,7 @@ func (m *Manager) adoptSnapshot(v *model.Volume, node, id string, at time.Time, 
 
 	snapshot := storage.Snapshot{
 		ID:      id,
-		Name:    UnusedName([]*model.Volume{v}, string(reason)+"-"+TimeName(at)),
+		Name:    UnusedName([]*model.Volume{v}, string(reason)+"-"+storage.TimeName(at)),
 		At:      at.UTC().Truncate(time.Millisecond),
 		Reason:  reason,
 		Phase:   storage.SnapshotReady,
@@ -316,9 +316,6 @@ func (m *Manager) announceAdoption(v *model.Volume, node string, snapshot storag
 		`%s is kept as snapshot %s until %s; read it with "skein cp -n %s %s@%s:. DIRECTORY"`,
 		content, snapshot.Name, until, claim.Namespace, claim.Name, snapshot.Name))
 }
-
-// TimeName returns the default name of a snapshot.
-func TimeName(at time.Time) string { return at.UTC().Format("20060102-150405") }
 
 // UnusedName returns name, with a suffix if one of the volumes has a snapshot of that name.
 func UnusedName(volumes []*model.Volume, name string) string {
