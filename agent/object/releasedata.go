@@ -60,7 +60,7 @@ func directoriesKeptUntil(store Getter, namespace string, data *release.Data) (u
 	for _, m := range snapshot.Members {
 		isReplaced := m.Volume != "" && VolumeReplaced(store, namespace, storage.ReleaseClaim{Claim: m.Name, Volume: m.Volume})
 		lacksClaim := m.Volume != "" && m.Problem != "" && !m.Quiet
-		if m.Lost || isReplaced || lacksClaim {
+		if !m.Lost.IsZero() || isReplaced || lacksClaim {
 			return time.Time{}, true
 		}
 		if m.Problem == "" && !m.Shared {
