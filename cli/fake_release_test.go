@@ -88,7 +88,25 @@ func (f *fake) UndoRelease(_ context.Context, req *skeinv1.UndoReleaseRequest) (
 		plan.Bytes = 3 << 20
 		plan.Discards = req.GetDiscard()
 	}
+	if req.GetAllowDirectories() && strings.HasPrefix(req.GetNamespace(), "wiki") {
+		plan.Directories = changedDirectories()
+		plan.Kept = []string{"/srv/photos", "/mnt/nfs"}
+		plan.KeptReasons = map[string]string{"/srv/photos": "it is larger than 100 GB"}
+	}
+	if req.GetNamespace() == "wiki" {
+		plan.Claims = nil
+	}
 	return plan, nil
+}
+
+func changedDirectories() []*skeinv1.DirectoryChanges {
+	return []*skeinv1.DirectoryChanges{
+		{
+			Name: "/srv/wiki/my data", Label: "./my data", Deleted: 12, Replaced: 1, Restored: 3,
+			DeletedNames: []string{"a.txt", "b.txt"}, ReplacedNames: []string{"wiki.db"}, Left: []string{".git"},
+		},
+		{Name: "cache", Label: "persistentvolumeclaim/cache"},
+	}
 }
 
 func (f *fake) AwaitUndo(ctx context.Context, _ *skeinv1.AwaitUndoRequest, stream skeinv1connect.RolloutServiceAwaitUndoServerStream) error {

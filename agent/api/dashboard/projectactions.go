@@ -164,7 +164,7 @@ func (s *server) undoRelease(ctx context.Context, form url.Values, withData bool
 		return "", err
 	}
 
-	req := &skeinv1.UndoReleaseRequest{Namespace: form.Get("ns"), Id: rand.Text(), To: number, Data: withData}
+	req := &skeinv1.UndoReleaseRequest{Namespace: form.Get("ns"), Id: rand.Text(), To: number, Data: withData, AllowDirectories: withData}
 	if form.Get("confirmed") != "" {
 		if err := readConfirmed(form, req); err != nil {
 			return "", err

@@ -65,21 +65,22 @@ skein rollout history deploy/web --revision 3  template and failure reason`,
 			{
 				Name: "undo", ArgsUsage: "[deploy/NAME]", Usage: "roll back to an earlier release or revision and wait",
 				UsageText: `skein rollout undo         the project in this directory
-skein rollout undo --data  also return its volumes to their earlier data
+skein rollout undo --data  also return its volumes and directories to their earlier data
 skein rollout undo deploy/web
 skein rollout undo deploy/web --to-revision 2`,
 				Description: "By default, this rolls back to the previous good release or revision. It also restores the " +
 					"ConfigMaps and Secrets of that version, and a project's local files. To return to a release " +
 					"that was just undone, or to retry a revision that was rolled back, pass its number to " +
 					"--to-revision.\n\n" +
-					"With --data, the Pods stop and the mirrored volumes return to the snapshots from before the " +
-					"following release. The command first shows what it will set aside and asks for " +
-					"confirmation. The newer data is kept for seven days unless its disk fills up, so you can " +
+					"With --data, the Pods stop, and the volumes and a project's host paths return to the " +
+					"snapshots from before the following release. The command first shows what it will set " +
+					"aside, which files it will delete or replace, and which paths it cannot return. It then " +
+					"asks for confirmation. The newer data is kept for seven days unless its disk fills up, so you can " +
 					"undo the undo. The cluster completes the undo even if the command is interrupted.",
 				Flags: append([]cli.Flag{
 					projectFileFlag(),
 					&cli.IntFlag{Name: "to-revision", Usage: "roll back to release or revision `N` from \"skein rollout history\""},
-					&cli.BoolFlag{Name: "data", Usage: "also return the mirrored volumes to the data of that version"},
+					&cli.BoolFlag{Name: "data", Usage: "also return the volumes and host paths to the data of that version"},
 					cmdutil.DiscardFlag(),
 					&cli.BoolFlag{Name: "yes", Aliases: []string{"y"}, Usage: "do not ask for confirmation"},
 					cmdutil.DryRunFlag(),

@@ -50,7 +50,8 @@ func undo(s *cmdutil.Session, c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	if u.request.GetData() && (!c.Bool("quiet") || !c.Bool("yes")) {
+	silent := c.Bool("quiet") && c.Bool("yes") && len(u.plan.GetDirectories()) == 0
+	if u.request.GetData() && !silent {
 		u.printPlan(u.target(c.Context))
 		u.printPlan(u.text().Data(s.Now(), textutil.Age)...)
 	}
@@ -94,6 +95,7 @@ func newUndoOp(s *cmdutil.Session, c *cli.Context) (*undoOp, error) {
 	}
 	u := &undoOp{session: s, request: &skeinv1.UndoReleaseRequest{To: int64(c.Int("to-revision")), Data: c.Bool("data"), Id: rand.Text()}}
 	u.request.Discard = c.Bool(cmdutil.DiscardNewerData)
+	u.request.AllowDirectories = u.request.GetData()
 
 	var err error
 	if !c.Args().Present() {
@@ -246,10 +248,36 @@ func (u *undoOp) printNextSteps() {
 	}
 	if name := u.last.GetSetAside(); name != "" {
 		printLine("the newer data is kept as snapshot %s until %s", name, formatTime(u.last.GetSetAsideUntil()))
-		for _, claim := range u.plan.GetClaims() { // "cp" reads one claim, but a deletion covers all
-			printLine(`to read it, run "skein cp -n %s %s@%s:. DIRECTORY"`, u.cluster.Namespace, claim, name)
+		for _, hint := range u.setAsideHints(name) {
+			printLine("%s", hint)
 		}
-		printLine("%s", cmdutil.DeleteSetAsideHint(u.cluster.Namespace, u.plan.GetClaims()[0], name))
 	}
 	printLine(`to undo the undo, run "%s"`, u.commandFor(u.plan.GetFrom()))
+}
+
+// setAsideHints returns the commands that read and delete the snapshot with the newer data.
+func (u *undoOp) setAsideHints(snapshot string) (hints []string) {
+	namespace := u.cluster.Namespace
+	var directories []string
+	for _, d := range releaseplan.Revertible(u.plan.GetDirectories()) {
+		directories = append(directories, d.GetName())
+	}
+
+	covered := u.plan.GetClaims()
+	if len(covered) == 0 {
+		covered = directories
+		directories = nil
+	}
+	for _, name := range covered { // "cp" reads one of them, but a deletion covers all
+		hints = append(hints, fmt.Sprintf(`to read it, run "skein cp -n %s %s DIRECTORY"`, namespace, textutil.ShellQuote(name+"@"+snapshot+":.")))
+	}
+	if len(covered) > 0 {
+		hints = append(hints, cmdutil.DeleteSetAsideHint(namespace, covered[0], snapshot))
+	}
+
+	if len(directories) > 0 {
+		hints = append(hints, fmt.Sprintf(`the directories have a snapshot of their own; to see it, run "skein volume snapshot %s -n %s --list"`,
+			textutil.ShellQuote(directories[0]), namespace))
+	}
+	return hints
 }

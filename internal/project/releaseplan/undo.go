@@ -68,6 +68,7 @@ func ShortCommit(commit *skeinv1.GitCommit) string {
 func (u Undo) Data(now time.Time, formatAge func(time.Duration) string) (lines Lines) {
 	plan := u.Plan
 	lines.add("Reverts", prefixed("persistentvolumeclaim/", plan.GetClaims()), "")
+	lines = append(lines, Directories(plan.GetDirectories())...)
 
 	since := time.Unix(plan.GetSnapshotAt(), 0).UTC()
 	writes := fmt.Sprintf("all writes of the last %s, since %s UTC (%s changed)",
@@ -79,11 +80,26 @@ func (u Undo) Data(now time.Time, formatAge func(time.Duration) string) (lines L
 	}
 
 	lines.add("Deletes", prefixed("snapshot ", plan.GetDiscardedSnapshots()), "")
-	lines.add("Keeps data", plan.GetKept(), " (not in a snapshot)")
+	lines = append(lines, u.kept()...)
 	for _, claim := range slices.Sorted(maps.Keys(plan.GetMoves())) {
 		lines = append(lines, Line{"Moves", "persistentvolumeclaim/" + claim + " to " + plan.GetMoves()[claim] + ", which has its snapshot"})
 	}
 	lines.add("Stops", prefixed("pod/", plan.GetPods()), "")
+	return lines
+}
+
+// kept describes the claims and the host paths that keep their data.
+func (u Undo) kept() (lines Lines) {
+	var unexplained []string
+	for _, name := range u.Plan.GetKept() {
+		if reason := u.Plan.GetKeptReasons()[name]; reason != "" {
+			lines = append(lines, keptLine(Quote(name), reason))
+		} else {
+			unexplained = append(unexplained, Quote(name))
+		}
+	}
+
+	lines.add("Keeps data", unexplained, " (not in a snapshot)")
 	return lines
 }
 
