@@ -3,6 +3,7 @@ package cli
 import (
 	"cmp"
 	"context"
+	"path"
 	"time"
 
 	"connectrpc.com/connect/v2"
@@ -62,6 +63,12 @@ func (f fakeSnapshots) TakeVolumeSnapshot(_ context.Context, req *skeinv1.TakeVo
 		return err
 	}
 
+	if path.IsAbs(req.GetClaim()) {
+		return stream.Send(&skeinv1.TakeVolumeSnapshotResponse{
+			Progress: &skeinv1.AwaitResponse{Done: true}, Name: req.GetName(), Claims: []string{"cache"}, Directories: []string{"./ghost"},
+		})
+	}
+
 	switch req.GetName() {
 	case "election":
 		if err := f.loseLeader(req.GetRequestId()); err != nil {
@@ -81,6 +88,12 @@ func (f fakeSnapshots) TakeVolumeSnapshot(_ context.Context, req *skeinv1.TakeVo
 func (f fakeSnapshots) ListVolumeSnapshots(_ context.Context, req *skeinv1.ListVolumeSnapshotsRequest) (*skeinv1.ListVolumeSnapshotsResponse, error) {
 	if err := f.check(req.GetClaim()); err != nil {
 		return nil, err
+	}
+	if path.IsAbs(req.GetClaim()) {
+		return &skeinv1.ListVolumeSnapshotsResponse{Snapshots: []*skeinv1.VolumeSnapshotInfo{
+			{Name: "lost", At: threeHoursAgo(), Reason: "user", Unavailable: true, Problem: "its snapshot was lost"},
+			{Name: "good", At: threeHoursAgo(), Reason: "user", Nodes: []string{"n1"}, Directories: []string{"./ghost", "./my data"}},
+		}}, nil
 	}
 	if req.GetClaim() != "data" {
 		return &skeinv1.ListVolumeSnapshotsResponse{}, nil
@@ -107,6 +120,10 @@ func (f fakeSnapshots) PreviewVolumeRevert(_ context.Context, req *skeinv1.Previ
 	plan := &skeinv1.VolumeRevertPlan{
 		SnapshotId: "id-" + req.GetName(), At: threeHoursAgo(), Claims: []string{"data", "wal"}, LeftOut: []string{"logs"}, Pods: []string{"db-0"},
 	}
+	if path.IsAbs(req.GetClaim()) {
+		plan.Claims = nil
+		plan.Directories = append(changedDirectories(), &skeinv1.DirectoryChanges{Name: "/srv/photos", Problem: "another project wrote to it"})
+	}
 	if req.GetDiscard() {
 		plan.Discards = true
 		plan.DiscardedSnapshots = []string{"noon"}
@@ -116,6 +133,9 @@ func (f fakeSnapshots) PreviewVolumeRevert(_ context.Context, req *skeinv1.Previ
 
 func (f fakeSnapshots) RevertVolume(_ context.Context, req *skeinv1.RevertVolumeRequest, stream skeinv1connect.VolumeSnapshotServiceRevertVolumeServerStream) error {
 	started := &skeinv1.VolumeRevertPlan{Claims: []string{"data", "wal"}, SinceNs: 7}
+	if len(req.GetDirectories()) > 0 {
+		started.Claims = nil
+	}
 	if err := stream.Send(&skeinv1.RevertVolumeResponse{Progress: &skeinv1.AwaitResponse{Summary: "stopping the Pods"}, Started: started}); err != nil {
 		return err
 	}

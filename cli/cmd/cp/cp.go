@@ -44,15 +44,18 @@ skein cp web-1:/srv - > srv.tar    write a tar archive
 
 # Copy a directory, or all files, from a snapshot of the claim data
 skein cp data@before-upgrade:uploads ./uploads
-skein cp data@before-upgrade:. ./all`,
+skein cp data@before-upgrade:. ./all
+
+# Copy a file from a snapshot of a project's host path
+skein cp ./data@before-release-7:wiki.db wiki.db`,
 		Description: "Modes, modification times and links inside a directory are preserved. The source itself " +
 			"cannot be a symbolic link. Files copied into a container are owned by the container's user. " +
 			"Devices, pipes and sockets are skipped. When you copy from a container, an absolute link " +
 			"into the copied directory becomes relative, and a link that points outside it is " +
 			"skipped.\n\n" +
 			"The source can also be [NAMESPACE/]CLAIM@SNAPSHOT:PATH, where PATH is relative to the " +
-			"volume's root. \"skein volume snapshot CLAIM --list\" shows the snapshots. No Pod needs to " +
-			"run. Absolute links in a snapshot are skipped. Deleting the snapshot meanwhile fails the " +
+			"volume's root. A host path, such as ./data, can stand for the claim. \"skein volume " +
+			"snapshot CLAIM --list\" shows the snapshots. No Pod needs to run. Absolute links in a snapshot are skipped. Deleting the snapshot meanwhile fails the " +
 			"copy, and may leave incomplete files.",
 		Flags: []cli.Flag{
 			&cli.StringFlag{Name: "container", Aliases: []string{"c"}, Usage: "container `NAME` (default: the Compose service's, or else the first)"},
@@ -110,6 +113,9 @@ func runCopy(s *cmdutil.Session, c *cli.Context) error {
 		return snapshot.readOnlyError()
 	}
 	if snapshot, ok := parseSnapshot(c.Args().Get(0)); ok {
+		return copyFromSnapshot(s, c, snapshot, c.Args().Get(1))
+	}
+	if snapshot, ok := parseHostSnapshot(c.Args().Get(0), c.Args().Get(1)); ok {
 		return copyFromSnapshot(s, c, snapshot, c.Args().Get(1))
 	}
 	from, err := parseLocation(c.Args().Get(0))

@@ -2,6 +2,7 @@ package cp
 
 import (
 	"context"
+	"regexp"
 	"strings"
 	"unicode/utf8"
 
@@ -16,10 +17,10 @@ import (
 
 const snapshotUsage = "usage: skein cp [NAMESPACE/]CLAIM@SNAPSHOT:PATH DEST"
 
-// A snapshotPath is a path in a snapshot of a claim.
+// A snapshotPath is a path in a snapshot of a claim or a host path.
 type snapshotPath struct {
 	namespace string // empty for the current one
-	claim     string
+	claim     string // or a host path
 	snapshot  string
 	path      string
 }
@@ -39,6 +40,19 @@ func parseSnapshot(text string) (snapshotPath, bool) {
 		p.claim = name
 	}
 	return p, true
+}
+
+var hostSnapshot = regexp.MustCompile(`(?s)^([./~].*?)@([a-z0-9-]+):(.*)$`)
+
+// parseHostSnapshot parses a source of the form HOSTPATH@SNAPSHOT:PATH. That is also a valid local path, and
+// means one if the destination is in a container.
+func parseHostSnapshot(source, destination string) (snapshotPath, bool) {
+	_, _, toContainer := cutRemote(destination)
+	match := hostSnapshot.FindStringSubmatch(source)
+	if match == nil || toContainer {
+		return snapshotPath{}, false
+	}
+	return snapshotPath{claim: match[1], snapshot: match[2], path: match[3]}, true
 }
 
 // readOnlyError refuses p as a destination.
@@ -83,14 +97,14 @@ func copyFromSnapshot(s *cmdutil.Session, c *cli.Context, from snapshotPath, to 
 		return clierr.Usage(snapshotUsage, "--container does not apply to a snapshot")
 	}
 
-	cluster, namespace, err := connectForSnapshot(s, c, from)
+	cluster, err := connectForSnapshot(s, c, &from)
 	if err != nil {
 		return err
 	}
 
 	ctx, cancel := context.WithCancel(c.Context)
 	defer cancel()
-	request := &skeinv1.ReadSnapshotRequest{Namespace: namespace, Claim: from.claim, Snapshot: from.snapshot, Path: from.path}
+	request := &skeinv1.ReadSnapshotRequest{Namespace: from.namespace, Claim: from.claim, Snapshot: from.snapshot, Path: from.path}
 	stream, err := cluster.ReadSnapshot(ctx, request)
 	if err != nil {
 		return err
@@ -100,16 +114,17 @@ func copyFromSnapshot(s *cmdutil.Session, c *cli.Context, from snapshotPath, to 
 	return receiveFiles(s, stream, from.relativePath(), to)
 }
 
-// connectForSnapshot returns the cluster and the namespace of the claim.
-func connectForSnapshot(s *cmdutil.Session, c *cli.Context, from snapshotPath) (*client.Cluster, string, error) {
+// connectForSnapshot returns the cluster, and resolves the namespace and the claim of from.
+func connectForSnapshot(s *cmdutil.Session, c *cli.Context, from *snapshotPath) (*client.Cluster, error) {
 	if from.namespace != "" {
-		cluster, err := s.Connect(c)
-		return cluster, from.namespace, err
+		return s.Connect(c)
 	}
 
-	cluster, err := target.ConnectForClaims(s, c, from.claim)
+	cluster, name, err := target.ConnectForData(s, c, from.claim)
 	if err != nil {
-		return nil, "", err
+		return nil, err
 	}
-	return cluster, cluster.Namespace, nil
+	from.namespace = cluster.Namespace
+	from.claim = name
+	return cluster, nil
 }

@@ -15,16 +15,19 @@ import (
 	"github.com/skein-dev/skein/cli/internal/target"
 	"github.com/skein-dev/skein/cli/internal/textutil"
 	"github.com/skein-dev/skein/cli/internal/wait"
+	"github.com/skein-dev/skein/internal/project/releaseplan"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
 func revertCommand(s *cmdutil.Session) *cli.Command {
 	return &cli.Command{
-		Name: "revert", ArgsUsage: "CLAIM SNAPSHOT", Usage: "return a mirrored volume to a snapshot and wait",
+		Name: "revert", ArgsUsage: "CLAIM|PATH SNAPSHOT", Usage: "return a volume or a host path to a snapshot and wait",
 		UsageText: `skein volume revert data before-upgrade
+skein volume revert ./data before-upgrade
 skein volume revert data before-upgrade --yes  do not ask`,
-		Description: "All the claims that the snapshot covers return to it, and their Pods restart. The command " +
-			"lists them and asks for confirmation. The current data is kept as another snapshot for " +
+		Description: "The mirrored claims that the snapshot covers return to it, or the directories that the same " +
+			"Pods write to. Their Pods restart. The command lists them, with the files of a directory " +
+			"that it will delete or replace, and asks for confirmation. The current data is kept as another snapshot for " +
 			"seven days unless its disk fills up, so you can undo the revert. \"skein volume snapshot " +
 			"CLAIM --list\" lists the snapshots.",
 		Flags:  append(cmdutil.WaitFlags(), cmdutil.DiscardFlag(), &cli.BoolFlag{Name: "yes", Aliases: []string{"y"}, Usage: "do not ask for confirmation"}),
@@ -42,10 +45,10 @@ func revertVolume(s *cmdutil.Session, c *cli.Context) error {
 	if c.NArg() > 2 {
 		return clierr.UnexpectedArg(c, c.Args().Get(2))
 	}
-	r := &revertOp{session: s, claim: c.Args().Get(0), name: c.Args().Get(1), requestID: rand.Text()}
+	r := &revertOp{session: s, name: c.Args().Get(1), requestID: rand.Text()}
 
 	var err error
-	r.cluster, err = target.ConnectForClaims(s, c, r.claim)
+	r.cluster, r.claim, err = target.ConnectForData(s, c, c.Args().Get(0))
 	if err != nil {
 		return err
 	}
@@ -57,7 +60,7 @@ func revertVolume(s *cmdutil.Session, c *cli.Context) error {
 		return err
 	}
 
-	subject := "persistentvolumeclaim/" + r.claim
+	subject := releaseplan.DirectoryName(r.claim)
 	if waiter.Disabled {
 		return r.cluster.Repeat(c.Context, func(ctx context.Context) error {
 			return wait.UntilAccepted(ctx, s, subject, "reverting", waiter, r.open)
@@ -75,13 +78,14 @@ func revertVolume(s *cmdutil.Session, c *cli.Context) error {
 type revertOp struct {
 	session   *cmdutil.Session
 	cluster   *client.Cluster
-	claim     string
+	claim     string // or a host path
 	name      string // of the snapshot
 	requestID string
 
-	snapshotID string                        // that the user has confirmed
-	discards   bool                          // likewise
-	last       *skeinv1.RevertVolumeResponse // nil until the first response
+	snapshotID  string                        // that the user has confirmed
+	discards    bool                          // likewise
+	directories []*skeinv1.DirectoryChanges   // likewise
+	last        *skeinv1.RevertVolumeResponse // nil until the first response
 }
 
 // confirm shows the effects of the revert and asks the user.
@@ -94,8 +98,10 @@ func (r *revertOp) confirm(c *cli.Context) error {
 	}
 	r.snapshotID = plan.GetSnapshotId()
 	r.discards = plan.GetDiscards()
+	r.directories = releaseplan.Revertible(plan.GetDirectories())
 
-	if !c.Bool("quiet") || !c.Bool("yes") {
+	silent := c.Bool("quiet") && c.Bool("yes") && len(r.directories) == 0
+	if !silent {
 		r.printPlan(plan)
 	}
 	return r.session.Confirm(c, "Revert to this snapshot?")
@@ -107,7 +113,12 @@ func (r *revertOp) printPlan(plan *skeinv1.VolumeRevertPlan) {
 	line := func(name, text string) { fmt.Fprintf(s.Stderr, "%-11s %s\n", name+":", text) }
 
 	line("Snapshot", fmt.Sprintf("%s, %s old, taken at %s", textutil.Sanitize(r.name), ageOf(s, plan.GetAt()), formatTime(plan.GetAt())))
-	line("Reverts", joinRefs("persistentvolumeclaim", plan.GetClaims()))
+	if len(plan.GetClaims()) > 0 {
+		line("Reverts", joinRefs("persistentvolumeclaim", plan.GetClaims()))
+	}
+	for _, effect := range releaseplan.Directories(plan.GetDirectories()) {
+		line(effect.Title, textutil.Sanitize(effect.Text))
+	}
 	if plan.GetDiscards() {
 		line("Discards", "all writes since the snapshot; this cannot be undone")
 	}
@@ -116,6 +127,9 @@ func (r *revertOp) printPlan(plan *skeinv1.VolumeRevertPlan) {
 	}
 	if len(plan.GetLeftOut()) > 0 {
 		line("Keeps data", joinRefs("persistentvolumeclaim", plan.GetLeftOut())+" (not in the snapshot)")
+	}
+	for _, path := range plan.GetLeftOutPaths() {
+		line("Keeps data", releaseplan.Quote(path)+" (not in the snapshot)")
 	}
 	if len(plan.GetPods()) > 0 {
 		line("Restarts", joinRefs("pod", plan.GetPods()))
@@ -126,16 +140,28 @@ func (r *revertOp) printPlan(plan *skeinv1.VolumeRevertPlan) {
 
 // open starts the revert. After a change of the leader, it follows the same revert.
 func (r *revertOp) open(ctx context.Context, remaining time.Duration) (wait.AwaitStream, error) {
+	var directories []string
+	for _, d := range r.directories {
+		directories = append(directories, d.GetName())
+	}
+
 	stream, err := r.cluster.RevertVolume(ctx, &skeinv1.RevertVolumeRequest{
 		Namespace: r.cluster.Namespace, Claim: r.claim, Name: r.name, SnapshotId: r.snapshotID, RequestId: r.requestID,
-		TimeoutMs: remaining.Milliseconds(), Started: r.last.GetStarted(), Discard: r.discards,
+		TimeoutMs: remaining.Milliseconds(), Started: r.last.GetStarted(), Discard: r.discards, Directories: directories,
 	})
 	return progressStream[*skeinv1.RevertVolumeResponse]{stream, &r.last}, err
 }
 
 func (r *revertOp) printResult() {
 	s := r.session
-	fmt.Fprintf(s.Text(), "%s reverted to snapshot %s\n", joinRefs("persistentvolumeclaim", r.last.GetStarted().GetClaims()), textutil.Sanitize(r.name))
+	var reverted []string
+	for _, claim := range r.last.GetStarted().GetClaims() {
+		reverted = append(reverted, "persistentvolumeclaim/"+claim)
+	}
+	for _, d := range r.directories {
+		reverted = append(reverted, releaseplan.DirectoryLabel(d))
+	}
+	fmt.Fprintln(s.Text(), textutil.Sanitize(strings.Join(reverted, ", ")+" reverted to snapshot "+r.name))
 
 	if r.discards {
 		fmt.Fprintln(s.Text(), "the newer data was discarded")

@@ -16,26 +16,31 @@ import (
 	"github.com/skein-dev/skein/cli/internal/target"
 	"github.com/skein-dev/skein/cli/internal/textutil"
 	"github.com/skein-dev/skein/cli/internal/wait"
+	"github.com/skein-dev/skein/internal/project/releaseplan"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
 func snapshotCommand(s *cmdutil.Session) *cli.Command {
 	return &cli.Command{
-		Name: "snapshot", ArgsUsage: "CLAIM", Usage: "take, list, keep or delete snapshots of a mirrored volume",
+		Name: "snapshot", ArgsUsage: "CLAIM|PATH", Usage: "take, list, keep or delete snapshots of a volume or a host path",
 		UsageText: `skein volume snapshot data
+skein volume snapshot ./data  a path of the project in this directory
 skein volume snapshot data --name before-upgrade
 skein volume snapshot data --list
 skein volume snapshot data --keep before-release-7
 skein volume snapshot data --delete before-upgrade`,
-		Description: "A snapshot covers all the mirrored claims that the claim's Pods use, at one instant. The " +
-			"Pods keep running. Use \"skein volume revert\" to return to a snapshot, or \"skein cp " +
-			"CLAIM@SNAPSHOT:PATH DESTINATION\" to read its files. A snapshot shares the volume's disks; " +
-			"for a backup, use \"skein backup create\".",
+		Description: "A snapshot of a mirrored volume covers all the mirrored claims that its Pods use, at one " +
+			"instant. The Pods keep running. A snapshot of a directory volume or a host path covers all " +
+			"the directories that its Pods write to, and pauses those Pods briefly. Write a path as in " +
+			"the Compose file, or as an absolute one.\n\n" +
+			"Use \"skein volume revert\" to return to a snapshot, or \"skein cp NAME@SNAPSHOT:PATH " +
+			"DESTINATION\" to read its files. A snapshot is stored on the same nodes as the data; for a " +
+			"backup, use \"skein backup create\".",
 		Flags: []cli.Flag{
 			&cli.StringFlag{Name: "name", Usage: "`NAME` of the new snapshot (default: the date and time)"},
-			&cli.BoolFlag{Name: "list", Usage: "list the claim's snapshots, oldest first"},
+			&cli.BoolFlag{Name: "list", Usage: "list the snapshots, oldest first"},
 			&cli.StringFlag{Name: "keep", Usage: "keep the snapshot `NAME` until you delete it, instead of letting it expire"},
-			&cli.StringFlag{Name: "delete", Usage: "delete the snapshot `NAME` from the claim, and from the others that its Pods use"},
+			&cli.StringFlag{Name: "delete", Usage: "delete the snapshot `NAME` from all the volumes and paths that it covers"},
 			&cli.BoolFlag{Name: "skip-for-resync", Usage: "let a resync that is paused for lack of room continue without a snapshot of the old copy"},
 			&cli.StringFlag{Name: "output", Aliases: []string{"o"}, Usage: "with --list, output `FORMAT`: json"},
 			&cli.BoolFlag{Name: "no-headers", Usage: "omit the column headers"},
@@ -58,7 +63,7 @@ func runSnapshot(s *cmdutil.Session, c *cli.Context) error {
 	if err := checkSnapshotFlags(c); err != nil {
 		return err
 	}
-	cluster, err := target.ConnectForClaims(s, c, claim)
+	cluster, claim, err := target.ConnectForData(s, c, claim)
 	if err != nil {
 		return err
 	}
@@ -87,6 +92,9 @@ func misplacedName(c *cli.Context) (claim, name string) {
 	}
 
 	claim, name, joined := strings.Cut(first, "@")
+	if target.IsPath(first) { // its name may contain "@"
+		claim, name, joined = first, "", false
+	}
 	switch {
 	case c.NArg() == 1:
 		return claim, name
@@ -150,7 +158,7 @@ func takeSnapshot(s *cmdutil.Session, c *cli.Context, cluster *client.Cluster, c
 		})
 		return progressStream[*skeinv1.TakeVolumeSnapshotResponse]{stream, &last}, err
 	}
-	if err := waiter.Follow(c.Context, "persistentvolumeclaim/"+claim, s.Now().Add(waiter.Timeout), open); err != nil {
+	if err := waiter.Follow(c.Context, releaseplan.DirectoryName(claim), s.Now().Add(waiter.Timeout), open); err != nil {
 		return err
 	}
 
@@ -158,7 +166,7 @@ func takeSnapshot(s *cmdutil.Session, c *cli.Context, cluster *client.Cluster, c
 	if c.Bool("quiet") {
 		fmt.Fprintln(s.Stdout, name)
 	} else {
-		fmt.Fprintf(s.Text(), "snapshot %s taken of %s\n", name, joinRefs("persistentvolumeclaim", last.GetClaims()))
+		fmt.Fprintf(s.Text(), "snapshot %s taken of %s\n", name, listCovered(last))
 	}
 	s.Warn(last.GetWarnings())
 	return nil
@@ -174,7 +182,7 @@ func keepSnapshot(s *cmdutil.Session, c *cli.Context, cluster *client.Cluster, c
 	if c.Bool("quiet") {
 		fmt.Fprintln(s.Stdout, name)
 	} else {
-		fmt.Fprintf(s.Text(), "snapshot %s of %s is kept until you delete it\n", name, joinRefs("persistentvolumeclaim", resp.GetClaims()))
+		fmt.Fprintf(s.Text(), "snapshot %s of %s is kept until you delete it\n", name, listCovered(resp))
 	}
 	return nil
 }
@@ -189,7 +197,7 @@ func deleteSnapshot(s *cmdutil.Session, c *cli.Context, cluster *client.Cluster,
 	if c.Bool("quiet") {
 		fmt.Fprintln(s.Stdout, textutil.Sanitize(name))
 	} else {
-		fmt.Fprintf(s.Text(), "snapshot %s deleted from %s\n", textutil.Sanitize(name), joinRefs("persistentvolumeclaim", resp.GetClaims()))
+		fmt.Fprintf(s.Text(), "snapshot %s deleted from %s\n", textutil.Sanitize(name), listCovered(resp))
 	}
 	return nil
 }
@@ -205,6 +213,23 @@ func skipResyncSnapshot(s *cmdutil.Session, c *cli.Context, cluster *client.Clus
 	}
 	s.Warn([]string{"until the resync is complete, that mirror is unusable if the primary's node fails"})
 	return nil
+}
+
+// A coveringMessage names the claims and the host paths of a snapshot.
+type coveringMessage interface {
+	GetClaims() []string
+	GetDirectories() []string
+}
+
+func listCovered(resp coveringMessage) string {
+	var names []string
+	for _, claim := range resp.GetClaims() {
+		names = append(names, "persistentvolumeclaim/"+claim)
+	}
+	for _, path := range resp.GetDirectories() {
+		names = append(names, releaseplan.Quote(path))
+	}
+	return textutil.Sanitize(strings.Join(names, ", "))
 }
 
 // joinRefs lists objects of one kind in the form KIND/NAME.

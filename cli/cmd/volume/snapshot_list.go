@@ -14,6 +14,7 @@ import (
 	"github.com/skein-dev/skein/cli/internal/cmdutil"
 	"github.com/skein-dev/skein/cli/internal/output"
 	"github.com/skein-dev/skein/cli/internal/textutil"
+	"github.com/skein-dev/skein/internal/project/releaseplan"
 	"github.com/skein-dev/skein/internal/text/bytesize"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
@@ -42,7 +43,9 @@ func listSnapshots(s *cmdutil.Session, c *cli.Context, cluster *client.Cluster, 
 	var warnings []string
 	for _, snapshot := range snapshots {
 		rows = append(rows, snapshotRow(s, snapshot))
-		if snapshot.GetUnavailable() {
+		if problem := snapshot.GetProblem(); problem != "" {
+			warnings = append(warnings, "snapshot "+snapshot.GetName()+" cannot return "+releaseplan.DirectoryName(claim)+", because "+problem)
+		} else if snapshot.GetUnavailable() {
 			warnings = append(warnings, "snapshot "+snapshot.GetName()+" is unavailable, because no node that has it is ready")
 		}
 	}
@@ -65,9 +68,14 @@ func snapshotRow(s *cmdutil.Session, snapshot *skeinv1.VolumeSnapshotInfo) []str
 		expires = textutil.Age(time.Unix(snapshot.GetExpires(), 0).Sub(s.Now()))
 	}
 
+	covered := slices.Clone(snapshot.GetClaims())
+	for _, path := range snapshot.GetDirectories() {
+		covered = append(covered, strings.ReplaceAll(releaseplan.Quote(path), " ", `\x20`))
+	}
+
 	return []string{
 		snapshot.GetName(), ageOf(s, snapshot.GetAt()), size, textutil.OrNone(strings.Join(snapshot.GetNodes(), ",")),
-		snapshot.GetReason(), expires, textutil.OrNone(strings.Join(snapshot.GetClaims(), ",")), cmp.Or(snapshot.GetKeptAs(), "-"),
+		snapshot.GetReason(), expires, textutil.OrNone(strings.Join(covered, ",")), cmp.Or(snapshot.GetKeptAs(), "-"),
 	}
 }
 
@@ -86,6 +94,8 @@ type snapshotJSON struct {
 	Expires   time.Time `json:"expires,omitzero"`
 	Claims    []string  `json:"claims"`
 	KeptAs    string    `json:"keptAs,omitempty"`
+	Paths     []string  `json:"paths,omitempty"`
+	Problem   string    `json:"problem,omitempty"`
 }
 
 func printSnapshotsJSON(s *cmdutil.Session, snapshots []*skeinv1.VolumeSnapshotInfo) error {
@@ -94,7 +104,7 @@ func printSnapshotsJSON(s *cmdutil.Session, snapshots []*skeinv1.VolumeSnapshotI
 		item := snapshotJSON{
 			Name: snapshot.GetName(), Time: time.Unix(snapshot.GetAt(), 0).UTC(), Available: !snapshot.GetUnavailable(), Reason: snapshot.GetReason(),
 			Nodes: append([]string{}, snapshot.GetNodes()...), Claims: append([]string{}, snapshot.GetClaims()...), // never null
-			KeptAs: snapshot.GetKeptAs(),
+			KeptAs: snapshot.GetKeptAs(), Paths: snapshot.GetDirectories(), Problem: snapshot.GetProblem(),
 		}
 		if snapshot.GetMeasured() {
 			item.Bytes = &snapshot.Bytes

@@ -59,6 +59,14 @@ func Apply(ctx context.Context, opt *options.Options, cluster *client.Cluster, m
 	queue := reservation.NewQueue(waiter, func(ctx context.Context) bool { return hasOwnChanges(ctx, opt, cluster, m, request) })
 	for {
 		err := applyReserved(ctx, opt, cluster, m, request, isolation, queue)
+		if halted, ok := errors.AsType[*noSnapshotError](err); ok {
+			opt, err = halted.askToContinue(opt)
+			if err != nil {
+				return err
+			}
+			continue
+		}
+
 		busy, refused := errors.AsType[*reservation.BusyError](err)
 		if !refused {
 			return err

@@ -45,6 +45,9 @@ func (r *release) watch(ctx context.Context, m *manifest.Manifest, results *resu
 	}
 
 	last, err := releasewatch.Watch(ctx, watch)
+	if last.GetFailure().GetNoSnapshot() && resp.GetId() == r.reservation.ID && ctx.Err() == nil {
+		return &noSnapshotError{error: locateAll(m, err), reason: last.GetFailure().GetMessage()}
+	}
 	if err != nil {
 		return r.cancelIfInterrupted(ctx, locateAll(m, err))
 	}

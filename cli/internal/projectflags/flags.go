@@ -61,7 +61,7 @@ func TrialFlag() cli.Flag {
 
 // NoSnapshotFlag returns the --allow-no-snapshot flag of commands that submit a release.
 func NoSnapshotFlag() cli.Flag {
-	return &cli.BoolFlag{Name: "allow-no-snapshot", Usage: "change a Compose project's images or migrate it even if the snapshot of its volumes fails"}
+	return &cli.BoolFlag{Name: "allow-no-snapshot", Usage: "change a Compose project's images or migrate it even if the snapshot of its data fails"}
 }
 
 // EnvFromClusterFlag returns the --env-from-cluster flag of commands that create a project's Pods.

@@ -58,6 +58,9 @@ func Parse(s *cmdutil.Session, c *cli.Context) *options.Options {
 	if c.Command.Name == "apply" && (canAsk || c.Bool("yes")) {
 		opt.Ask = func(question string) (bool, error) { return s.Ask(c, question) }
 	}
+	if !c.Bool("yes") {
+		opt.AskUser = opt.Ask
+	}
 	if c.IsSet("grace-period") {
 		opt.GraceSeconds = c.Int64("grace-period")
 	}

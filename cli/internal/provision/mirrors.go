@@ -50,7 +50,7 @@ const twoNodeVolumes = `directories, each with a replica that is a few minutes o
            writes are then slower. To decline, pass --no-mirror.`
 
 const secondNodeVolumes = `those with one copy get no mirror until there are three nodes.
-           New ones are directories with a replica, but without snapshots.`
+           New ones are directories with a replica.`
 
 const growthCost = `those with one copy get a mirror, and no container restarts. Each
            commit then also waits for the network and for a second disk.`
@@ -87,7 +87,7 @@ func (p *plan) planNewMirrors() {
 	cost := mirrorCost
 	switch len(p.steps) {
 	case 1:
-		notMirrored = "directories without snapshots"
+		notMirrored = "directories"
 		cost = oneCopyCost
 	case 2:
 		cost = twoNodeVolumes

@@ -88,11 +88,11 @@ func TestPlanExplainsNewClusterWithoutMirrors(t *testing.T) {
 		{"one host declines", func(w *world) {
 			w.hosts = w.hosts[:1]
 			w.NoMirror = true
-		}, []string{"Volumes: directories without snapshots"}},
+		}, []string{"Volumes: directories root@a"}},
 		{"one unsupported host", func(w *world) {
 			w.hosts = w.hosts[:1]
 			w.a.report.MirrorProblem = "no fuse"
-		}, []string{"Volumes: directories without snapshots, because", "root@a: no fuse"}},
+		}, []string{"Volumes: directories, because", "root@a: no fuse"}},
 		{"unsupported hosts", func(w *world) {
 			w.b.report.MirrorProblem = "no fuse"
 			w.c.report.MirrorProblem = "no mke2fs"

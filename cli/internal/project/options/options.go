@@ -23,6 +23,8 @@ type Options struct {
 
 	// Ask returns the user's answer to a question. It is nil if the command cannot ask.
 	Ask func(question string) (bool, error)
+	// AskUser is like Ask, but is also nil with --yes, which must not answer its questions.
+	AskUser func(question string) (bool, error)
 
 	// The files and their conversion.
 	Files          []string
