@@ -7,12 +7,11 @@
 package skeinv1
 
 import (
+	protoreflect "google.golang.org/protobuf/reflect/protoreflect"
+	protoimpl "google.golang.org/protobuf/runtime/protoimpl"
 	reflect "reflect"
 	sync "sync"
 	unsafe "unsafe"
-
-	protoreflect "google.golang.org/protobuf/reflect/protoreflect"
-	protoimpl "google.golang.org/protobuf/runtime/protoimpl"
 )
 
 const (
@@ -1201,32 +1200,29 @@ func file_skein_v1_directorysnapshot_proto_rawDescGZIP() []byte {
 	return file_skein_v1_directorysnapshot_proto_rawDescData
 }
 
-var (
-	file_skein_v1_directorysnapshot_proto_msgTypes = make([]protoimpl.MessageInfo, 17)
-	file_skein_v1_directorysnapshot_proto_goTypes  = []any{
-		(*DirectorySet)(nil),                   // 0: skein.v1.DirectorySet
-		(*Directory)(nil),                      // 1: skein.v1.Directory
-		(*DirectoryResult)(nil),                // 2: skein.v1.DirectoryResult
-		(*SyncDirectoriesRequest)(nil),         // 3: skein.v1.SyncDirectoriesRequest
-		(*SyncDirectoriesResponse)(nil),        // 4: skein.v1.SyncDirectoriesResponse
-		(*DirectoryBases)(nil),                 // 5: skein.v1.DirectoryBases
-		(*StoredDirectorySnapshot)(nil),        // 6: skein.v1.StoredDirectorySnapshot
-		(*TakeDirectorySnapshotRequest)(nil),   // 7: skein.v1.TakeDirectorySnapshotRequest
-		(*DirectorySnapshotStart)(nil),         // 8: skein.v1.DirectorySnapshotStart
-		(*TakeDirectorySnapshotResponse)(nil),  // 9: skein.v1.TakeDirectorySnapshotResponse
-		(*TakenDirectories)(nil),               // 10: skein.v1.TakenDirectories
-		(*DirectoryRevertRequest)(nil),         // 11: skein.v1.DirectoryRevertRequest
-		(*PlanDirectoryRevertResponse)(nil),    // 12: skein.v1.PlanDirectoryRevertResponse
-		(*DirectoryChanges)(nil),               // 13: skein.v1.DirectoryChanges
-		(*PrepareDirectoryRevertResponse)(nil), // 14: skein.v1.PrepareDirectoryRevertResponse
-		(*RevertDirectoriesResponse)(nil),      // 15: skein.v1.RevertDirectoriesResponse
-		(*DirectorySnapshotPath)(nil),          // 16: skein.v1.DirectorySnapshotPath
-		CaptureStep(0),                         // 17: skein.v1.CaptureStep
-		(*SnapshotListing)(nil),                // 18: skein.v1.SnapshotListing
-		(*ReadLocalSnapshotResponse)(nil),      // 19: skein.v1.ReadLocalSnapshotResponse
-	}
-)
-
+var file_skein_v1_directorysnapshot_proto_msgTypes = make([]protoimpl.MessageInfo, 17)
+var file_skein_v1_directorysnapshot_proto_goTypes = []any{
+	(*DirectorySet)(nil),                   // 0: skein.v1.DirectorySet
+	(*Directory)(nil),                      // 1: skein.v1.Directory
+	(*DirectoryResult)(nil),                // 2: skein.v1.DirectoryResult
+	(*SyncDirectoriesRequest)(nil),         // 3: skein.v1.SyncDirectoriesRequest
+	(*SyncDirectoriesResponse)(nil),        // 4: skein.v1.SyncDirectoriesResponse
+	(*DirectoryBases)(nil),                 // 5: skein.v1.DirectoryBases
+	(*StoredDirectorySnapshot)(nil),        // 6: skein.v1.StoredDirectorySnapshot
+	(*TakeDirectorySnapshotRequest)(nil),   // 7: skein.v1.TakeDirectorySnapshotRequest
+	(*DirectorySnapshotStart)(nil),         // 8: skein.v1.DirectorySnapshotStart
+	(*TakeDirectorySnapshotResponse)(nil),  // 9: skein.v1.TakeDirectorySnapshotResponse
+	(*TakenDirectories)(nil),               // 10: skein.v1.TakenDirectories
+	(*DirectoryRevertRequest)(nil),         // 11: skein.v1.DirectoryRevertRequest
+	(*PlanDirectoryRevertResponse)(nil),    // 12: skein.v1.PlanDirectoryRevertResponse
+	(*DirectoryChanges)(nil),               // 13: skein.v1.DirectoryChanges
+	(*PrepareDirectoryRevertResponse)(nil), // 14: skein.v1.PrepareDirectoryRevertResponse
+	(*RevertDirectoriesResponse)(nil),      // 15: skein.v1.RevertDirectoriesResponse
+	(*DirectorySnapshotPath)(nil),          // 16: skein.v1.DirectorySnapshotPath
+	(CaptureStep)(0),                       // 17: skein.v1.CaptureStep
+	(*SnapshotListing)(nil),                // 18: skein.v1.SnapshotListing
+	(*ReadLocalSnapshotResponse)(nil),      // 19: skein.v1.ReadLocalSnapshotResponse
+}
 var file_skein_v1_directorysnapshot_proto_depIdxs = []int32{
 	1,  // 0: skein.v1.DirectorySet.directories:type_name -> skein.v1.Directory
 	0,  // 1: skein.v1.SyncDirectoriesRequest.bases:type_name -> skein.v1.DirectorySet

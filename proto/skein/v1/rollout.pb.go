@@ -7,12 +7,11 @@
 package skeinv1
 
 import (
+	protoreflect "google.golang.org/protobuf/reflect/protoreflect"
+	protoimpl "google.golang.org/protobuf/runtime/protoimpl"
 	reflect "reflect"
 	sync "sync"
 	unsafe "unsafe"
-
-	protoreflect "google.golang.org/protobuf/reflect/protoreflect"
-	protoimpl "google.golang.org/protobuf/runtime/protoimpl"
 )
 
 const (
@@ -2435,10 +2434,11 @@ type SubmitReleaseResponse struct {
 	// The accepted project is no longer the request's base, so nothing was stored.
 	BaseMoved bool `protobuf:"varint,7,opt,name=base_moved,json=baseMoved,proto3" json:"base_moved,omitempty"`
 	// In a dry run during a trial or an automatic update: the request has changes of its own.
-	OwnChanges    bool            `protobuf:"varint,8,opt,name=own_changes,json=ownChanges,proto3" json:"own_changes,omitempty"`
-	Coverage      *UpdateCoverage `protobuf:"bytes,9,opt,name=coverage,proto3" json:"coverage,omitempty"` // if requested
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	OwnChanges        bool              `protobuf:"varint,8,opt,name=own_changes,json=ownChanges,proto3" json:"own_changes,omitempty"`
+	Coverage          *UpdateCoverage   `protobuf:"bytes,9,opt,name=coverage,proto3" json:"coverage,omitempty"`                                                                                                                       // if requested
+	DirectoryProblems map[string]string `protobuf:"bytes,10,rep,name=directory_problems,json=directoryProblems,proto3" json:"directory_problems,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"` // as in UpdateCoverage, but always set
+	unknownFields     protoimpl.UnknownFields
+	sizeCache         protoimpl.SizeCache
 }
 
 func (x *SubmitReleaseResponse) Reset() {
@@ -2530,6 +2530,13 @@ func (x *SubmitReleaseResponse) GetOwnChanges() bool {
 func (x *SubmitReleaseResponse) GetCoverage() *UpdateCoverage {
 	if x != nil {
 		return x.Coverage
+	}
+	return nil
+}
+
+func (x *SubmitReleaseResponse) GetDirectoryProblems() map[string]string {
+	if x != nil {
+		return x.DirectoryProblems
 	}
 	return nil
 }
@@ -3601,7 +3608,7 @@ const file_skein_v1_rollout_proto_rawDesc = "" +
 	"\boptional\x18\x05 \x01(\bR\boptional\x12\x1d\n" +
 	"\n" +
 	"timeout_ms\x18\x06 \x01(\x03R\ttimeoutMs\x12!\n" +
-	"\ffrom_sidecar\x18\a \x01(\bR\vfromSidecar\"\xc7\x02\n" +
+	"\ffrom_sidecar\x18\a \x01(\bR\vfromSidecar\"\xf4\x03\n" +
 	"\x15SubmitReleaseResponse\x12\x17\n" +
 	"\aheld_by\x18\x01 \x01(\tR\x06heldBy\x12\x1b\n" +
 	"\theld_hint\x18\x02 \x01(\tR\bheldHint\x12\x0e\n" +
@@ -3613,7 +3620,12 @@ const file_skein_v1_rollout_proto_rawDesc = "" +
 	"base_moved\x18\a \x01(\bR\tbaseMoved\x12\x1f\n" +
 	"\vown_changes\x18\b \x01(\bR\n" +
 	"ownChanges\x124\n" +
-	"\bcoverage\x18\t \x01(\v2\x18.skein.v1.UpdateCoverageR\bcoverage\"\x99\x05\n" +
+	"\bcoverage\x18\t \x01(\v2\x18.skein.v1.UpdateCoverageR\bcoverage\x12e\n" +
+	"\x12directory_problems\x18\n" +
+	" \x03(\v26.skein.v1.SubmitReleaseResponse.DirectoryProblemsEntryR\x11directoryProblems\x1aD\n" +
+	"\x16DirectoryProblemsEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\x99\x05\n" +
 	"\vReleasePlan\x12-\n" +
 	"\x06images\x18\x01 \x03(\v2\x15.skein.v1.ImageChangeR\x06images\x12\x1e\n" +
 	"\n" +
@@ -3740,75 +3752,73 @@ func file_skein_v1_rollout_proto_rawDescGZIP() []byte {
 	return file_skein_v1_rollout_proto_rawDescData
 }
 
-var (
-	file_skein_v1_rollout_proto_enumTypes = make([]protoimpl.EnumInfo, 3)
-	file_skein_v1_rollout_proto_msgTypes  = make([]protoimpl.MessageInfo, 43)
-	file_skein_v1_rollout_proto_goTypes   = []any{
-		RolloutChange(0),                    // 0: skein.v1.RolloutChange
-		ReleaseStep(0),                      // 1: skein.v1.ReleaseStep
-		ReleaseOutcome(0),                   // 2: skein.v1.ReleaseOutcome
-		(*ListShownWarningsRequest)(nil),    // 3: skein.v1.ListShownWarningsRequest
-		(*ListShownWarningsResponse)(nil),   // 4: skein.v1.ListShownWarningsResponse
-		(*RecordShownWarningsRequest)(nil),  // 5: skein.v1.RecordShownWarningsRequest
-		(*RecordShownWarningsResponse)(nil), // 6: skein.v1.RecordShownWarningsResponse
-		(*RolloutStatusRequest)(nil),        // 7: skein.v1.RolloutStatusRequest
-		(*RolloutStatusResponse)(nil),       // 8: skein.v1.RolloutStatusResponse
-		(*RolloutHistoryRequest)(nil),       // 9: skein.v1.RolloutHistoryRequest
-		(*RolloutHistoryResponse)(nil),      // 10: skein.v1.RolloutHistoryResponse
-		(*ChangeRolloutRequest)(nil),        // 11: skein.v1.ChangeRolloutRequest
-		(*ChangeRolloutResponse)(nil),       // 12: skein.v1.ChangeRolloutResponse
-		(*GitCommit)(nil),                   // 13: skein.v1.GitCommit
-		(*RecordReleaseRequest)(nil),        // 14: skein.v1.RecordReleaseRequest
-		(*RecordReleaseResponse)(nil),       // 15: skein.v1.RecordReleaseResponse
-		(*ListReleasesRequest)(nil),         // 16: skein.v1.ListReleasesRequest
-		(*ListReleasesResponse)(nil),        // 17: skein.v1.ListReleasesResponse
-		(*UpdateInfo)(nil),                  // 18: skein.v1.UpdateInfo
-		(*ReleaseInfo)(nil),                 // 19: skein.v1.ReleaseInfo
-		(*ReleaseImage)(nil),                // 20: skein.v1.ReleaseImage
-		(*UndoReleaseRequest)(nil),          // 21: skein.v1.UndoReleaseRequest
-		(*UndoPlan)(nil),                    // 22: skein.v1.UndoPlan
-		(*AwaitUndoRequest)(nil),            // 23: skein.v1.AwaitUndoRequest
-		(*AwaitUndoResponse)(nil),           // 24: skein.v1.AwaitUndoResponse
-		(*SubmitReleaseRequest)(nil),        // 25: skein.v1.SubmitReleaseRequest
-		(*UpdateCoverage)(nil),              // 26: skein.v1.UpdateCoverage
-		(*TrialOptions)(nil),                // 27: skein.v1.TrialOptions
-		(*TrialProgress)(nil),               // 28: skein.v1.TrialProgress
-		(*ServiceDependency)(nil),           // 29: skein.v1.ServiceDependency
-		(*SubmitReleaseResponse)(nil),       // 30: skein.v1.SubmitReleaseResponse
-		(*ReleasePlan)(nil),                 // 31: skein.v1.ReleasePlan
-		(*ImageChange)(nil),                 // 32: skein.v1.ImageChange
-		(*InstallUpdateRequest)(nil),        // 33: skein.v1.InstallUpdateRequest
-		(*WatchReleaseRequest)(nil),         // 34: skein.v1.WatchReleaseRequest
-		(*ReleaseProgress)(nil),             // 35: skein.v1.ReleaseProgress
-		(*ReleaseService)(nil),              // 36: skein.v1.ReleaseService
-		(*FileProgress)(nil),                // 37: skein.v1.FileProgress
-		(*ReleaseFailure)(nil),              // 38: skein.v1.ReleaseFailure
-		(*CancelReleaseRequest)(nil),        // 39: skein.v1.CancelReleaseRequest
-		(*CancelReleaseResponse)(nil),       // 40: skein.v1.CancelReleaseResponse
-		nil,                                 // 41: skein.v1.ReleaseInfo.DirectoryProblemsEntry
-		nil,                                 // 42: skein.v1.UndoPlan.MovesEntry
-		nil,                                 // 43: skein.v1.UndoPlan.KeptReasonsEntry
-		nil,                                 // 44: skein.v1.UpdateCoverage.DirectoryProblemsEntry
-		nil,                                 // 45: skein.v1.ReleasePlan.DirectoryProblemsEntry
-		(*ObjectRef)(nil),                   // 46: skein.v1.ObjectRef
-		(*Table)(nil),                       // 47: skein.v1.Table
-		(*Applied)(nil),                     // 48: skein.v1.Applied
-		(*DirectoryChanges)(nil),            // 49: skein.v1.DirectoryChanges
-		(*AwaitResponse)(nil),               // 50: skein.v1.AwaitResponse
-		(*ApplyRequest)(nil),                // 51: skein.v1.ApplyRequest
-		(*LocalFiles)(nil),                  // 52: skein.v1.LocalFiles
-		(*ErrorInfo)(nil),                   // 53: skein.v1.ErrorInfo
-	}
-)
-
+var file_skein_v1_rollout_proto_enumTypes = make([]protoimpl.EnumInfo, 3)
+var file_skein_v1_rollout_proto_msgTypes = make([]protoimpl.MessageInfo, 44)
+var file_skein_v1_rollout_proto_goTypes = []any{
+	(RolloutChange)(0),                  // 0: skein.v1.RolloutChange
+	(ReleaseStep)(0),                    // 1: skein.v1.ReleaseStep
+	(ReleaseOutcome)(0),                 // 2: skein.v1.ReleaseOutcome
+	(*ListShownWarningsRequest)(nil),    // 3: skein.v1.ListShownWarningsRequest
+	(*ListShownWarningsResponse)(nil),   // 4: skein.v1.ListShownWarningsResponse
+	(*RecordShownWarningsRequest)(nil),  // 5: skein.v1.RecordShownWarningsRequest
+	(*RecordShownWarningsResponse)(nil), // 6: skein.v1.RecordShownWarningsResponse
+	(*RolloutStatusRequest)(nil),        // 7: skein.v1.RolloutStatusRequest
+	(*RolloutStatusResponse)(nil),       // 8: skein.v1.RolloutStatusResponse
+	(*RolloutHistoryRequest)(nil),       // 9: skein.v1.RolloutHistoryRequest
+	(*RolloutHistoryResponse)(nil),      // 10: skein.v1.RolloutHistoryResponse
+	(*ChangeRolloutRequest)(nil),        // 11: skein.v1.ChangeRolloutRequest
+	(*ChangeRolloutResponse)(nil),       // 12: skein.v1.ChangeRolloutResponse
+	(*GitCommit)(nil),                   // 13: skein.v1.GitCommit
+	(*RecordReleaseRequest)(nil),        // 14: skein.v1.RecordReleaseRequest
+	(*RecordReleaseResponse)(nil),       // 15: skein.v1.RecordReleaseResponse
+	(*ListReleasesRequest)(nil),         // 16: skein.v1.ListReleasesRequest
+	(*ListReleasesResponse)(nil),        // 17: skein.v1.ListReleasesResponse
+	(*UpdateInfo)(nil),                  // 18: skein.v1.UpdateInfo
+	(*ReleaseInfo)(nil),                 // 19: skein.v1.ReleaseInfo
+	(*ReleaseImage)(nil),                // 20: skein.v1.ReleaseImage
+	(*UndoReleaseRequest)(nil),          // 21: skein.v1.UndoReleaseRequest
+	(*UndoPlan)(nil),                    // 22: skein.v1.UndoPlan
+	(*AwaitUndoRequest)(nil),            // 23: skein.v1.AwaitUndoRequest
+	(*AwaitUndoResponse)(nil),           // 24: skein.v1.AwaitUndoResponse
+	(*SubmitReleaseRequest)(nil),        // 25: skein.v1.SubmitReleaseRequest
+	(*UpdateCoverage)(nil),              // 26: skein.v1.UpdateCoverage
+	(*TrialOptions)(nil),                // 27: skein.v1.TrialOptions
+	(*TrialProgress)(nil),               // 28: skein.v1.TrialProgress
+	(*ServiceDependency)(nil),           // 29: skein.v1.ServiceDependency
+	(*SubmitReleaseResponse)(nil),       // 30: skein.v1.SubmitReleaseResponse
+	(*ReleasePlan)(nil),                 // 31: skein.v1.ReleasePlan
+	(*ImageChange)(nil),                 // 32: skein.v1.ImageChange
+	(*InstallUpdateRequest)(nil),        // 33: skein.v1.InstallUpdateRequest
+	(*WatchReleaseRequest)(nil),         // 34: skein.v1.WatchReleaseRequest
+	(*ReleaseProgress)(nil),             // 35: skein.v1.ReleaseProgress
+	(*ReleaseService)(nil),              // 36: skein.v1.ReleaseService
+	(*FileProgress)(nil),                // 37: skein.v1.FileProgress
+	(*ReleaseFailure)(nil),              // 38: skein.v1.ReleaseFailure
+	(*CancelReleaseRequest)(nil),        // 39: skein.v1.CancelReleaseRequest
+	(*CancelReleaseResponse)(nil),       // 40: skein.v1.CancelReleaseResponse
+	nil,                                 // 41: skein.v1.ReleaseInfo.DirectoryProblemsEntry
+	nil,                                 // 42: skein.v1.UndoPlan.MovesEntry
+	nil,                                 // 43: skein.v1.UndoPlan.KeptReasonsEntry
+	nil,                                 // 44: skein.v1.UpdateCoverage.DirectoryProblemsEntry
+	nil,                                 // 45: skein.v1.SubmitReleaseResponse.DirectoryProblemsEntry
+	nil,                                 // 46: skein.v1.ReleasePlan.DirectoryProblemsEntry
+	(*ObjectRef)(nil),                   // 47: skein.v1.ObjectRef
+	(*Table)(nil),                       // 48: skein.v1.Table
+	(*Applied)(nil),                     // 49: skein.v1.Applied
+	(*DirectoryChanges)(nil),            // 50: skein.v1.DirectoryChanges
+	(*AwaitResponse)(nil),               // 51: skein.v1.AwaitResponse
+	(*ApplyRequest)(nil),                // 52: skein.v1.ApplyRequest
+	(*LocalFiles)(nil),                  // 53: skein.v1.LocalFiles
+	(*ErrorInfo)(nil),                   // 54: skein.v1.ErrorInfo
+}
 var file_skein_v1_rollout_proto_depIdxs = []int32{
-	46, // 0: skein.v1.RolloutStatusRequest.object:type_name -> skein.v1.ObjectRef
-	46, // 1: skein.v1.RolloutHistoryRequest.object:type_name -> skein.v1.ObjectRef
-	47, // 2: skein.v1.RolloutHistoryResponse.table:type_name -> skein.v1.Table
-	46, // 3: skein.v1.ChangeRolloutRequest.object:type_name -> skein.v1.ObjectRef
+	47, // 0: skein.v1.RolloutStatusRequest.object:type_name -> skein.v1.ObjectRef
+	47, // 1: skein.v1.RolloutHistoryRequest.object:type_name -> skein.v1.ObjectRef
+	48, // 2: skein.v1.RolloutHistoryResponse.table:type_name -> skein.v1.Table
+	47, // 3: skein.v1.ChangeRolloutRequest.object:type_name -> skein.v1.ObjectRef
 	0,  // 4: skein.v1.ChangeRolloutRequest.change:type_name -> skein.v1.RolloutChange
 	11, // 5: skein.v1.ChangeRolloutRequest.dry_run:type_name -> skein.v1.ChangeRolloutRequest
-	48, // 6: skein.v1.ChangeRolloutResponse.applied:type_name -> skein.v1.Applied
+	49, // 6: skein.v1.ChangeRolloutResponse.applied:type_name -> skein.v1.Applied
 	1,  // 7: skein.v1.RecordReleaseRequest.step:type_name -> skein.v1.ReleaseStep
 	13, // 8: skein.v1.RecordReleaseRequest.commit:type_name -> skein.v1.GitCommit
 	2,  // 9: skein.v1.RecordReleaseRequest.outcome:type_name -> skein.v1.ReleaseOutcome
@@ -3820,64 +3830,65 @@ var file_skein_v1_rollout_proto_depIdxs = []int32{
 	41, // 15: skein.v1.ReleaseInfo.directory_problems:type_name -> skein.v1.ReleaseInfo.DirectoryProblemsEntry
 	22, // 16: skein.v1.UndoReleaseRequest.confirmed:type_name -> skein.v1.UndoPlan
 	13, // 17: skein.v1.UndoPlan.commit:type_name -> skein.v1.GitCommit
-	48, // 18: skein.v1.UndoPlan.changes:type_name -> skein.v1.Applied
+	49, // 18: skein.v1.UndoPlan.changes:type_name -> skein.v1.Applied
 	42, // 19: skein.v1.UndoPlan.moves:type_name -> skein.v1.UndoPlan.MovesEntry
-	49, // 20: skein.v1.UndoPlan.directories:type_name -> skein.v1.DirectoryChanges
+	50, // 20: skein.v1.UndoPlan.directories:type_name -> skein.v1.DirectoryChanges
 	43, // 21: skein.v1.UndoPlan.kept_reasons:type_name -> skein.v1.UndoPlan.KeptReasonsEntry
-	50, // 22: skein.v1.AwaitUndoResponse.progress:type_name -> skein.v1.AwaitResponse
-	48, // 23: skein.v1.AwaitUndoResponse.workloads:type_name -> skein.v1.Applied
-	51, // 24: skein.v1.SubmitReleaseRequest.apply:type_name -> skein.v1.ApplyRequest
-	46, // 25: skein.v1.SubmitReleaseRequest.remove:type_name -> skein.v1.ObjectRef
+	51, // 22: skein.v1.AwaitUndoResponse.progress:type_name -> skein.v1.AwaitResponse
+	49, // 23: skein.v1.AwaitUndoResponse.workloads:type_name -> skein.v1.Applied
+	52, // 24: skein.v1.SubmitReleaseRequest.apply:type_name -> skein.v1.ApplyRequest
+	47, // 25: skein.v1.SubmitReleaseRequest.remove:type_name -> skein.v1.ObjectRef
 	29, // 26: skein.v1.SubmitReleaseRequest.dependencies:type_name -> skein.v1.ServiceDependency
-	52, // 27: skein.v1.SubmitReleaseRequest.files:type_name -> skein.v1.LocalFiles
+	53, // 27: skein.v1.SubmitReleaseRequest.files:type_name -> skein.v1.LocalFiles
 	13, // 28: skein.v1.SubmitReleaseRequest.commit:type_name -> skein.v1.GitCommit
 	27, // 29: skein.v1.SubmitReleaseRequest.trial:type_name -> skein.v1.TrialOptions
 	27, // 30: skein.v1.SubmitReleaseRequest.coverage:type_name -> skein.v1.TrialOptions
 	44, // 31: skein.v1.UpdateCoverage.directory_problems:type_name -> skein.v1.UpdateCoverage.DirectoryProblemsEntry
-	48, // 32: skein.v1.SubmitReleaseResponse.applied:type_name -> skein.v1.Applied
+	49, // 32: skein.v1.SubmitReleaseResponse.applied:type_name -> skein.v1.Applied
 	31, // 33: skein.v1.SubmitReleaseResponse.plan:type_name -> skein.v1.ReleasePlan
 	26, // 34: skein.v1.SubmitReleaseResponse.coverage:type_name -> skein.v1.UpdateCoverage
-	32, // 35: skein.v1.ReleasePlan.images:type_name -> skein.v1.ImageChange
-	45, // 36: skein.v1.ReleasePlan.directory_problems:type_name -> skein.v1.ReleasePlan.DirectoryProblemsEntry
-	31, // 37: skein.v1.InstallUpdateRequest.confirmed:type_name -> skein.v1.ReleasePlan
-	36, // 38: skein.v1.ReleaseProgress.services:type_name -> skein.v1.ReleaseService
-	48, // 39: skein.v1.ReleaseProgress.applied:type_name -> skein.v1.Applied
-	37, // 40: skein.v1.ReleaseProgress.files:type_name -> skein.v1.FileProgress
-	38, // 41: skein.v1.ReleaseProgress.failure:type_name -> skein.v1.ReleaseFailure
-	28, // 42: skein.v1.ReleaseProgress.trial:type_name -> skein.v1.TrialProgress
-	46, // 43: skein.v1.ReleaseService.workload:type_name -> skein.v1.ObjectRef
-	53, // 44: skein.v1.ReleaseFailure.info:type_name -> skein.v1.ErrorInfo
-	7,  // 45: skein.v1.RolloutService.RolloutStatus:input_type -> skein.v1.RolloutStatusRequest
-	9,  // 46: skein.v1.RolloutService.RolloutHistory:input_type -> skein.v1.RolloutHistoryRequest
-	11, // 47: skein.v1.RolloutService.ChangeRollout:input_type -> skein.v1.ChangeRolloutRequest
-	25, // 48: skein.v1.RolloutService.SubmitRelease:input_type -> skein.v1.SubmitReleaseRequest
-	33, // 49: skein.v1.RolloutService.InstallUpdate:input_type -> skein.v1.InstallUpdateRequest
-	34, // 50: skein.v1.RolloutService.WatchRelease:input_type -> skein.v1.WatchReleaseRequest
-	39, // 51: skein.v1.RolloutService.CancelRelease:input_type -> skein.v1.CancelReleaseRequest
-	14, // 52: skein.v1.RolloutService.RecordRelease:input_type -> skein.v1.RecordReleaseRequest
-	3,  // 53: skein.v1.RolloutService.ListShownWarnings:input_type -> skein.v1.ListShownWarningsRequest
-	5,  // 54: skein.v1.RolloutService.RecordShownWarnings:input_type -> skein.v1.RecordShownWarningsRequest
-	16, // 55: skein.v1.RolloutService.ListReleases:input_type -> skein.v1.ListReleasesRequest
-	21, // 56: skein.v1.RolloutService.UndoRelease:input_type -> skein.v1.UndoReleaseRequest
-	23, // 57: skein.v1.RolloutService.AwaitUndo:input_type -> skein.v1.AwaitUndoRequest
-	8,  // 58: skein.v1.RolloutService.RolloutStatus:output_type -> skein.v1.RolloutStatusResponse
-	10, // 59: skein.v1.RolloutService.RolloutHistory:output_type -> skein.v1.RolloutHistoryResponse
-	12, // 60: skein.v1.RolloutService.ChangeRollout:output_type -> skein.v1.ChangeRolloutResponse
-	30, // 61: skein.v1.RolloutService.SubmitRelease:output_type -> skein.v1.SubmitReleaseResponse
-	30, // 62: skein.v1.RolloutService.InstallUpdate:output_type -> skein.v1.SubmitReleaseResponse
-	35, // 63: skein.v1.RolloutService.WatchRelease:output_type -> skein.v1.ReleaseProgress
-	40, // 64: skein.v1.RolloutService.CancelRelease:output_type -> skein.v1.CancelReleaseResponse
-	15, // 65: skein.v1.RolloutService.RecordRelease:output_type -> skein.v1.RecordReleaseResponse
-	4,  // 66: skein.v1.RolloutService.ListShownWarnings:output_type -> skein.v1.ListShownWarningsResponse
-	6,  // 67: skein.v1.RolloutService.RecordShownWarnings:output_type -> skein.v1.RecordShownWarningsResponse
-	17, // 68: skein.v1.RolloutService.ListReleases:output_type -> skein.v1.ListReleasesResponse
-	22, // 69: skein.v1.RolloutService.UndoRelease:output_type -> skein.v1.UndoPlan
-	24, // 70: skein.v1.RolloutService.AwaitUndo:output_type -> skein.v1.AwaitUndoResponse
-	58, // [58:71] is the sub-list for method output_type
-	45, // [45:58] is the sub-list for method input_type
-	45, // [45:45] is the sub-list for extension type_name
-	45, // [45:45] is the sub-list for extension extendee
-	0,  // [0:45] is the sub-list for field type_name
+	45, // 35: skein.v1.SubmitReleaseResponse.directory_problems:type_name -> skein.v1.SubmitReleaseResponse.DirectoryProblemsEntry
+	32, // 36: skein.v1.ReleasePlan.images:type_name -> skein.v1.ImageChange
+	46, // 37: skein.v1.ReleasePlan.directory_problems:type_name -> skein.v1.ReleasePlan.DirectoryProblemsEntry
+	31, // 38: skein.v1.InstallUpdateRequest.confirmed:type_name -> skein.v1.ReleasePlan
+	36, // 39: skein.v1.ReleaseProgress.services:type_name -> skein.v1.ReleaseService
+	49, // 40: skein.v1.ReleaseProgress.applied:type_name -> skein.v1.Applied
+	37, // 41: skein.v1.ReleaseProgress.files:type_name -> skein.v1.FileProgress
+	38, // 42: skein.v1.ReleaseProgress.failure:type_name -> skein.v1.ReleaseFailure
+	28, // 43: skein.v1.ReleaseProgress.trial:type_name -> skein.v1.TrialProgress
+	47, // 44: skein.v1.ReleaseService.workload:type_name -> skein.v1.ObjectRef
+	54, // 45: skein.v1.ReleaseFailure.info:type_name -> skein.v1.ErrorInfo
+	7,  // 46: skein.v1.RolloutService.RolloutStatus:input_type -> skein.v1.RolloutStatusRequest
+	9,  // 47: skein.v1.RolloutService.RolloutHistory:input_type -> skein.v1.RolloutHistoryRequest
+	11, // 48: skein.v1.RolloutService.ChangeRollout:input_type -> skein.v1.ChangeRolloutRequest
+	25, // 49: skein.v1.RolloutService.SubmitRelease:input_type -> skein.v1.SubmitReleaseRequest
+	33, // 50: skein.v1.RolloutService.InstallUpdate:input_type -> skein.v1.InstallUpdateRequest
+	34, // 51: skein.v1.RolloutService.WatchRelease:input_type -> skein.v1.WatchReleaseRequest
+	39, // 52: skein.v1.RolloutService.CancelRelease:input_type -> skein.v1.CancelReleaseRequest
+	14, // 53: skein.v1.RolloutService.RecordRelease:input_type -> skein.v1.RecordReleaseRequest
+	3,  // 54: skein.v1.RolloutService.ListShownWarnings:input_type -> skein.v1.ListShownWarningsRequest
+	5,  // 55: skein.v1.RolloutService.RecordShownWarnings:input_type -> skein.v1.RecordShownWarningsRequest
+	16, // 56: skein.v1.RolloutService.ListReleases:input_type -> skein.v1.ListReleasesRequest
+	21, // 57: skein.v1.RolloutService.UndoRelease:input_type -> skein.v1.UndoReleaseRequest
+	23, // 58: skein.v1.RolloutService.AwaitUndo:input_type -> skein.v1.AwaitUndoRequest
+	8,  // 59: skein.v1.RolloutService.RolloutStatus:output_type -> skein.v1.RolloutStatusResponse
+	10, // 60: skein.v1.RolloutService.RolloutHistory:output_type -> skein.v1.RolloutHistoryResponse
+	12, // 61: skein.v1.RolloutService.ChangeRollout:output_type -> skein.v1.ChangeRolloutResponse
+	30, // 62: skein.v1.RolloutService.SubmitRelease:output_type -> skein.v1.SubmitReleaseResponse
+	30, // 63: skein.v1.RolloutService.InstallUpdate:output_type -> skein.v1.SubmitReleaseResponse
+	35, // 64: skein.v1.RolloutService.WatchRelease:output_type -> skein.v1.ReleaseProgress
+	40, // 65: skein.v1.RolloutService.CancelRelease:output_type -> skein.v1.CancelReleaseResponse
+	15, // 66: skein.v1.RolloutService.RecordRelease:output_type -> skein.v1.RecordReleaseResponse
+	4,  // 67: skein.v1.RolloutService.ListShownWarnings:output_type -> skein.v1.ListShownWarningsResponse
+	6,  // 68: skein.v1.RolloutService.RecordShownWarnings:output_type -> skein.v1.RecordShownWarningsResponse
+	17, // 69: skein.v1.RolloutService.ListReleases:output_type -> skein.v1.ListReleasesResponse
+	22, // 70: skein.v1.RolloutService.UndoRelease:output_type -> skein.v1.UndoPlan
+	24, // 71: skein.v1.RolloutService.AwaitUndo:output_type -> skein.v1.AwaitUndoResponse
+	59, // [59:72] is the sub-list for method output_type
+	46, // [46:59] is the sub-list for method input_type
+	46, // [46:46] is the sub-list for extension type_name
+	46, // [46:46] is the sub-list for extension extendee
+	0,  // [0:46] is the sub-list for field type_name
 }
 
 func init() { file_skein_v1_rollout_proto_init() }
@@ -3894,7 +3905,7 @@ func file_skein_v1_rollout_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_skein_v1_rollout_proto_rawDesc), len(file_skein_v1_rollout_proto_rawDesc)),
 			NumEnums:      3,
-			NumMessages:   43,
+			NumMessages:   44,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

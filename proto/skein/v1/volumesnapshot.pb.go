@@ -7,12 +7,11 @@
 package skeinv1
 
 import (
+	protoreflect "google.golang.org/protobuf/reflect/protoreflect"
+	protoimpl "google.golang.org/protobuf/runtime/protoimpl"
 	reflect "reflect"
 	sync "sync"
 	unsafe "unsafe"
-
-	protoreflect "google.golang.org/protobuf/reflect/protoreflect"
-	protoimpl "google.golang.org/protobuf/runtime/protoimpl"
 )
 
 const (
@@ -1196,29 +1195,26 @@ func file_skein_v1_volumesnapshot_proto_rawDescGZIP() []byte {
 	return file_skein_v1_volumesnapshot_proto_rawDescData
 }
 
-var (
-	file_skein_v1_volumesnapshot_proto_msgTypes = make([]protoimpl.MessageInfo, 15)
-	file_skein_v1_volumesnapshot_proto_goTypes  = []any{
-		(*VolumeSnapshotInfo)(nil),           // 0: skein.v1.VolumeSnapshotInfo
-		(*TakeVolumeSnapshotRequest)(nil),    // 1: skein.v1.TakeVolumeSnapshotRequest
-		(*TakeVolumeSnapshotResponse)(nil),   // 2: skein.v1.TakeVolumeSnapshotResponse
-		(*ListVolumeSnapshotsRequest)(nil),   // 3: skein.v1.ListVolumeSnapshotsRequest
-		(*ListVolumeSnapshotsResponse)(nil),  // 4: skein.v1.ListVolumeSnapshotsResponse
-		(*DeleteVolumeSnapshotRequest)(nil),  // 5: skein.v1.DeleteVolumeSnapshotRequest
-		(*DeleteVolumeSnapshotResponse)(nil), // 6: skein.v1.DeleteVolumeSnapshotResponse
-		(*KeepVolumeSnapshotRequest)(nil),    // 7: skein.v1.KeepVolumeSnapshotRequest
-		(*KeepVolumeSnapshotResponse)(nil),   // 8: skein.v1.KeepVolumeSnapshotResponse
-		(*SkipResyncSnapshotRequest)(nil),    // 9: skein.v1.SkipResyncSnapshotRequest
-		(*SkipResyncSnapshotResponse)(nil),   // 10: skein.v1.SkipResyncSnapshotResponse
-		(*PreviewVolumeRevertRequest)(nil),   // 11: skein.v1.PreviewVolumeRevertRequest
-		(*VolumeRevertPlan)(nil),             // 12: skein.v1.VolumeRevertPlan
-		(*RevertVolumeRequest)(nil),          // 13: skein.v1.RevertVolumeRequest
-		(*RevertVolumeResponse)(nil),         // 14: skein.v1.RevertVolumeResponse
-		(*AwaitResponse)(nil),                // 15: skein.v1.AwaitResponse
-		(*DirectoryChanges)(nil),             // 16: skein.v1.DirectoryChanges
-	}
-)
-
+var file_skein_v1_volumesnapshot_proto_msgTypes = make([]protoimpl.MessageInfo, 15)
+var file_skein_v1_volumesnapshot_proto_goTypes = []any{
+	(*VolumeSnapshotInfo)(nil),           // 0: skein.v1.VolumeSnapshotInfo
+	(*TakeVolumeSnapshotRequest)(nil),    // 1: skein.v1.TakeVolumeSnapshotRequest
+	(*TakeVolumeSnapshotResponse)(nil),   // 2: skein.v1.TakeVolumeSnapshotResponse
+	(*ListVolumeSnapshotsRequest)(nil),   // 3: skein.v1.ListVolumeSnapshotsRequest
+	(*ListVolumeSnapshotsResponse)(nil),  // 4: skein.v1.ListVolumeSnapshotsResponse
+	(*DeleteVolumeSnapshotRequest)(nil),  // 5: skein.v1.DeleteVolumeSnapshotRequest
+	(*DeleteVolumeSnapshotResponse)(nil), // 6: skein.v1.DeleteVolumeSnapshotResponse
+	(*KeepVolumeSnapshotRequest)(nil),    // 7: skein.v1.KeepVolumeSnapshotRequest
+	(*KeepVolumeSnapshotResponse)(nil),   // 8: skein.v1.KeepVolumeSnapshotResponse
+	(*SkipResyncSnapshotRequest)(nil),    // 9: skein.v1.SkipResyncSnapshotRequest
+	(*SkipResyncSnapshotResponse)(nil),   // 10: skein.v1.SkipResyncSnapshotResponse
+	(*PreviewVolumeRevertRequest)(nil),   // 11: skein.v1.PreviewVolumeRevertRequest
+	(*VolumeRevertPlan)(nil),             // 12: skein.v1.VolumeRevertPlan
+	(*RevertVolumeRequest)(nil),          // 13: skein.v1.RevertVolumeRequest
+	(*RevertVolumeResponse)(nil),         // 14: skein.v1.RevertVolumeResponse
+	(*AwaitResponse)(nil),                // 15: skein.v1.AwaitResponse
+	(*DirectoryChanges)(nil),             // 16: skein.v1.DirectoryChanges
+}
 var file_skein_v1_volumesnapshot_proto_depIdxs = []int32{
 	15, // 0: skein.v1.TakeVolumeSnapshotResponse.progress:type_name -> skein.v1.AwaitResponse
 	0,  // 1: skein.v1.ListVolumeSnapshotsResponse.snapshots:type_name -> skein.v1.VolumeSnapshotInfo

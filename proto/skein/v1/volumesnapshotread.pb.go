@@ -7,12 +7,11 @@
 package skeinv1
 
 import (
+	protoreflect "google.golang.org/protobuf/reflect/protoreflect"
+	protoimpl "google.golang.org/protobuf/runtime/protoimpl"
 	reflect "reflect"
 	sync "sync"
 	unsafe "unsafe"
-
-	protoreflect "google.golang.org/protobuf/reflect/protoreflect"
-	protoimpl "google.golang.org/protobuf/runtime/protoimpl"
 )
 
 const (
@@ -396,18 +395,15 @@ func file_skein_v1_volumesnapshotread_proto_rawDescGZIP() []byte {
 	return file_skein_v1_volumesnapshotread_proto_rawDescData
 }
 
-var (
-	file_skein_v1_volumesnapshotread_proto_msgTypes = make([]protoimpl.MessageInfo, 5)
-	file_skein_v1_volumesnapshotread_proto_goTypes  = []any{
-		(*ReadSnapshotRequest)(nil),       // 0: skein.v1.ReadSnapshotRequest
-		(*ReadLocalSnapshotRequest)(nil),  // 1: skein.v1.ReadLocalSnapshotRequest
-		(*ReadLocalSnapshotResponse)(nil), // 2: skein.v1.ReadLocalSnapshotResponse
-		(*SnapshotListing)(nil),           // 3: skein.v1.SnapshotListing
-		(*SnapshotEntry)(nil),             // 4: skein.v1.SnapshotEntry
-		(*CopyOutResponse)(nil),           // 5: skein.v1.CopyOutResponse
-	}
-)
-
+var file_skein_v1_volumesnapshotread_proto_msgTypes = make([]protoimpl.MessageInfo, 5)
+var file_skein_v1_volumesnapshotread_proto_goTypes = []any{
+	(*ReadSnapshotRequest)(nil),       // 0: skein.v1.ReadSnapshotRequest
+	(*ReadLocalSnapshotRequest)(nil),  // 1: skein.v1.ReadLocalSnapshotRequest
+	(*ReadLocalSnapshotResponse)(nil), // 2: skein.v1.ReadLocalSnapshotResponse
+	(*SnapshotListing)(nil),           // 3: skein.v1.SnapshotListing
+	(*SnapshotEntry)(nil),             // 4: skein.v1.SnapshotEntry
+	(*CopyOutResponse)(nil),           // 5: skein.v1.CopyOutResponse
+}
 var file_skein_v1_volumesnapshotread_proto_depIdxs = []int32{
 	4, // 0: skein.v1.SnapshotListing.entries:type_name -> skein.v1.SnapshotEntry
 	0, // 1: skein.v1.VolumeSnapshotReadService.ReadSnapshot:input_type -> skein.v1.ReadSnapshotRequest

@@ -5,11 +5,10 @@
 package skeinv1connect
 
 import (
-	context "context"
-	sync "sync"
-
 	connect "connectrpc.com/connect/v2"
+	context "context"
 	v1 "github.com/skein-dev/skein/proto/skein/v1"
+	sync "sync"
 )
 
 const (
