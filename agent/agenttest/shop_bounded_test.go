@@ -11,7 +11,7 @@ import (
 	"github.com/skein-dev/skein/internal/dev/testtier"
 )
 
-// Once the history is full, more releases must add nothing to the store or to the volumes.
+// Once the history is full, more releases must add nothing to the store, the volumes or the directories' snapshots.
 func TestReleasesLeaveBoundedState(t *testing.T) {
 	t.Parallel()
 	skipIfShort(t)
@@ -19,7 +19,7 @@ func TestReleasesLeaveBoundedState(t *testing.T) {
 	total := testtier.Size(0, fullHistory+2, 1000)
 	measure := testtier.Size(nil, (*shop).lastingFootprint, (*shop).footprintAfterExpiry)
 
-	inShop(t, 1, func(s *shop) {
+	inShopWith(t, 1, hostAndMirror, func(s *shop) {
 		s.releaseEverything(fullHistory)
 		before := measure(s)
 		for range total - fullHistory {
@@ -87,6 +87,7 @@ func (s *shop) footprint() map[string]usage {
 		s.fail("%v", err)
 	}
 	out["file versions"] = usage{count: len(versions)}
+	s.eachStore(func(d *directoryStore) { out["directory snapshots"] = usage{count: len(d.snapshots) + len(d.holds)} })
 
 	s.mirrors.mu.Lock()
 	defer s.mirrors.mu.Unlock()

@@ -294,7 +294,7 @@ func (s *shop) checkSnapshotKept(r *submission, list *skeinv1.ListReleasesRespon
 	if r.target != 0 || len(releases) < 2 || r.mishap.hitsNode() || len(s.startedInStep()) == 0 {
 		return
 	}
-	if previous := releases[1]; previous.GetDataUntil() == 0 && s.layout.hasSnapshots() {
+	if previous := releases[1]; previous.GetDataUntil() == 0 && !s.layout.hasDirectories() {
 		s.fail("rule 7: the data of release %d was not saved", previous.GetNumber())
 	}
 }

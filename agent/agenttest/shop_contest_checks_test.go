@@ -117,6 +117,10 @@ func (s *shop) checkContest(c *contest) {
 		s.awaitBuild(c, build)
 	}
 
+	if c.rival == revertsData && s.layout.hasDirectories() {
+		s.checkUndoneUpdate(c)
+	}
+
 	s.checkContestedTrials(c)
 	if c.rival.writes && c.enclosed && c.second.code == 0 {
 		s.fail("rule 16: a direct write has succeeded during %s:\n%s", c.operation, c.second.output)
@@ -202,4 +206,15 @@ func (s *shop) checkUnchangedApply(c *contest) {
 			s.fail("rule 15: %s was started %d times, want at most %d", i, starts, allowed)
 		}
 	}
+}
+
+// checkUndoneUpdate checks the rival's undo with data after a trial that has passed.
+func (s *shop) checkUndoneUpdate(c *contest) {
+	if c.second.code != 0 {
+		s.fail("rule 7: the undo has exit code %d:\n%s", c.second.code, c.second.output)
+	}
+	if schema := s.schema(); slices.Contains(schema, c.mark()) {
+		s.fail("rule 7: the undo has kept the writes of %s: %q", c.newer, schema)
+	}
+	s.checkAcknowledged(s.step.before.minUploads)
 }

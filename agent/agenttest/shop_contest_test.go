@@ -112,9 +112,6 @@ func drawContest(random *rand.Rand, l layout) *contest {
 	if l.rehearses() {
 		c.operation = pickOne(random, watchedTrial, unwatchedTrial, autoUpdate)
 	}
-	if c.rival == revertsData && !l.hasSnapshots() { // it would return only a part of the data
-		c.rival = abortsTrial
-	}
 	c.editsTag = !c.operation.isAutomatic() && random.IntN(100) < 30
 
 	services := []string{shopMigrate, shopWeb, shopWeb, shopWorker}
@@ -133,7 +130,29 @@ func drawContest(random *rand.Rand, l layout) *contest {
 		c.flaw = goodVersion
 		c.at = pickOne(random, repeatMoments...)
 	}
+	if l.hasDirectories() {
+		c.adaptToDirectories(random)
+	}
 	return c
+}
+
+// adaptToDirectories turns some contests into undos with data. It allows those only after a new image,
+// because any other release saves only the mirrored part of the data.
+func (c *contest) adaptToDirectories(random *rand.Rand) {
+	if c.rival == revertsData {
+		c.rival = abortsTrial
+	}
+
+	switch n := random.IntN(100); {
+	case n < 15:
+		c.flaw = goodVersion
+		c.rival = revertsData
+		c.at = whenOver
+	case n < 30:
+		c.flaw = goodVersion
+		c.operation = dataUndo
+		c.at = pickOne(random, undoMoments...)
+	}
 }
 
 func (s *shop) runContest(c *contest) {
@@ -252,7 +271,7 @@ func guardOf(h *releaseobject.History) string {
 	switch {
 	case h.Trial.Active():
 		return h.Trial.ID
-	case h.Undo != nil && len(h.Undo.Claims) > 0:
+	case h.Undo != nil && h.Undo.WithData():
 		return h.Undo.ID
 	}
 	return ""

@@ -174,7 +174,13 @@ func (v fileVolumes) Host(_, _ string, _ int, path string, _ volume.HostType, su
 	if err := v.proc.enter(); err != nil {
 		return "", err
 	}
-	dir := filepath.Join(v.disk.root, path)
+	return v.mountDirectory(filepath.Join(v.disk.root, path), sub)
+}
+
+func (v fileVolumes) mountDirectory(dir, sub string) (string, error) {
+	if err := v.disk.snapshots.checkMount(dir); err != nil {
+		return "", err
+	}
 	return filepath.Join(dir, sub), os.MkdirAll(dir, 0o700)
 }
 
@@ -184,8 +190,7 @@ func (v fileVolumes) Persistent(ctx context.Context, pod, container string, numb
 	if err != nil || p.Mirrored {
 		return source, err
 	}
-	dir := v.proc.machine.cluster.mirrors.dir(p.ID)
-	return filepath.Join(dir, sub), os.MkdirAll(dir, 0o700)
+	return v.mountDirectory(v.proc.machine.cluster.mirrors.dir(p.ID), sub)
 }
 
 func (fileVolumes) Sub(_, _ string, _ int, dir, sub string) (string, error) {

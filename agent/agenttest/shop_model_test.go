@@ -22,12 +22,15 @@ type step struct {
 	migrationTime time.Duration
 	revertsData   bool
 	scales        bool
+	lacksRoom     bool       // for snapshots of directories
 	trial         *trialStep // nil in other steps
 	contest       *contest   // nil in other steps
 
 	submissions []*submission // in the order in which they began
 	before      era           // the state at the beginning
 	started     []*instance
+	// directorySnapshots is how often a node has begun one, other than for a revert.
+	directorySnapshots int
 }
 
 // A submission is an apply or an undo.
@@ -53,8 +56,9 @@ type era struct {
 	schema []string
 	// The release's snapshot has at least the uploads from before the next command, and at most
 	// those from before the first container with a new version.
-	minUploads volumetest.Data
-	maxUpload  int64 // 0 if there was no such container
+	minUploads       volumetest.Data
+	maxUpload        int64 // 0 if there was no such container
+	savedDirectories bool  // that snapshot must include the directories
 
 	withData bool   // the release is an undo with data
 	target   int64  // the release is an undo to this one
@@ -326,6 +330,7 @@ func (s *shop) end() {
 	} else {
 		s.checkStep(list, observed)
 	}
+	s.checkDirectories(list, observed)
 	s.advanceModel(list, observed)
 }
 
@@ -348,6 +353,7 @@ func (s *shop) advanceModel(list *skeinv1.ListReleasesResponse, observed lineup)
 		head.schema = s.step.before.schema
 		head.minUploads = s.step.before.minUploads
 		head.maxUpload = s.step.before.maxUpload
+		head.savedDirectories = s.mustSaveDirectories()
 	}
 
 	for _, r := range s.step.submissions {

@@ -19,6 +19,8 @@ import (
 type hostDisk struct {
 	root   string // stands for the host's root directory
 	layers string // has a directory for each overlay
+	// snapshots is nil on a machine that takes no snapshots of directories.
+	snapshots *directoryStore
 
 	mu       sync.Mutex
 	overlays map[string]error // the problem of each, by ID

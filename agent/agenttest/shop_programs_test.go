@@ -91,6 +91,7 @@ func (s *shop) startInShop(i *instance) {
 	s.latest[i.service] = i
 	i.database = s.databaseOf(i)
 
+	s.checkNoPartialRevert(i)
 	s.checkStorageAtStart(i)
 	s.checkStart(i)
 	if i.service == shopWorker && s.layout.Outgoing {

@@ -36,7 +36,7 @@ func (r trialRun) sharesDataWith(other trialRun) bool {
 // A trialWatch has what the rules for rehearsals remember about the latest trial.
 type trialWatch struct {
 	id        string
-	untouched version // the storage without snapshots when the first run began; nil until then
+	untouched version // the directories when the first run began; nil until then
 	repeated  bool    // the point of no return has been stored
 }
 
@@ -68,7 +68,7 @@ func (s *shop) checkOverlay(i *instance, run trialRun) {
 		if !mayHaveOverlay && isWithin(mount.Source, s.disks[i.machine].layers) {
 			s.fail("rule 19: %s has an overlay at %s outside a closed run", i, mount.Target)
 		}
-		if run.isDiscardable() && !isReadOnly(mount) && s.lacksSnapshots(i.machine, mount.Source) {
+		if run.isDiscardable() && !isReadOnly(mount) && s.isRealDirectory(i.machine, mount.Source) {
 			s.fail("rule 19: %s has no overlay at %s while the trial is %s", i, mount.Target, run.phase)
 		}
 	}
@@ -99,7 +99,7 @@ func (s *shop) watchRehearsal(running []*instance) {
 	s.watch.repeated = t.Repeated()
 }
 
-// checkUntouched checks that the data without snapshots is as the earlier version has left it.
+// checkUntouched checks that the directories are as the earlier version has left them.
 func (s *shop) checkUntouched() {
 	files := version{}
 	for _, claim := range []string{"db", "uploads"} {

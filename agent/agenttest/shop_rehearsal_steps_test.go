@@ -45,11 +45,11 @@ func (s *shop) randomRehearsal() {
 	s.source.Color = s.unique()
 	s.editFile("worker.conf", goodVersion)
 	s.source.Unisolated = s.chance(10)
-	if s.source.Unisolated && !s.layout.hasSnapshots() {
+	if s.source.Unisolated && s.layout.hasDirectories() {
 		s.applyWithoutTrial(flags...)
 		return
 	}
-	if s.layout.hasSnapshots() {
+	if !s.layout.hasDirectories() {
 		s.source.Unisolated = s.chance(35)
 	}
 
@@ -108,7 +108,7 @@ func (s *shop) applyWithoutTrial(flags ...string) {
 	s.source.App = s.newTag("app", s.randomFlaw(shopWeb, shopWorker))
 	s.apply(s.randomUser(), noMishap, append(flags, "--trial")...)
 	if s.storedTrial().ID != earlier {
-		s.fail("rule 18: storage without snapshots has had a trial without isolation")
+		s.fail("rule 18: directories have had a trial without isolation")
 	}
 }
 
@@ -124,12 +124,12 @@ func (s *shop) applyUnchanged() {
 	}
 }
 
-// randomStepBetweenRehearsals is randomStep, without the steps that need snapshots if there are none.
+// randomStepBetweenRehearsals is randomStep, with fewer kinds of steps if the shop has directories.
 func (s *shop) randomStepBetweenRehearsals() {
 	switch n := s.random.IntN(100); {
 	case n < 45 && len(s.releases) > 1:
 		s.randomUndo()
-	case s.layout.hasSnapshots():
+	case !s.layout.hasDirectories():
 		s.randomStep()
 	case n < 85:
 		flags := s.randomEdits()

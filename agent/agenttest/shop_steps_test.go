@@ -210,7 +210,10 @@ func (s *shop) applyTwice() {
 
 // randomUndo returns to the default release, or to any other in which all services worked.
 func (s *shop) randomUndo() {
-	withData := s.chance(55) && s.layout.hasSnapshots()
+	s.undoToRandomTarget(s.chance(55))
+}
+
+func (s *shop) undoToRandomTarget(withData bool) {
 	args := []string{"rollout", "undo", "-n", shopName, "--yes"}
 	if withData {
 		args = append(args, "--data")
@@ -229,6 +232,10 @@ func (s *shop) randomUndo() {
 	}
 	if refused {
 		s.mustRefuse("rule 8", s.randomUser(), args...)
+		return
+	}
+	if withData && !s.canReturnAllData(target) {
+		s.undoToRandomTarget(false)
 		return
 	}
 

@@ -55,10 +55,12 @@ func layoutOf(seed uint64) layout {
 	return l
 }
 
-// hasSnapshots reports whether all data is in mirrored volumes.
-func (l layout) hasSnapshots() bool { return l.DB == inMirroredVolume && l.Uploads == inMirroredVolume }
+// hasDirectories reports whether any data is outside of mirrored volumes.
+func (l layout) hasDirectories() bool {
+	return l.DB != inMirroredVolume || l.Uploads != inMirroredVolume
+}
 
-func (l layout) rehearses() bool { return l.Outgoing || !l.hasSnapshots() }
+func (l layout) rehearses() bool { return l.Outgoing || l.hasDirectories() }
 
 func (l layout) kindOf(claim string) storageKind {
 	return map[string]storageKind{"db": l.DB, "uploads": l.Uploads}[claim]
@@ -141,6 +143,9 @@ func (s *shop) writeText(dir, name, text string) {
 // openWrites returns the numbered writes that a container sees in a claim, and a function that adds one.
 // That is nil if a write would not complete now. The caller holds s.mirrors.mu.
 func (s *shop) openWrites(i *instance, claim string) (_ volumetest.Data, add func(int64)) {
+	if i.machine.driver.Frozen(i.spec.ID.Pod) {
+		return nil, nil
+	}
 	if s.layout.kindOf(claim) == inMirroredVolume {
 		v := s.mirrors.ofClaim(shopName + "/" + claim)
 		if !v.writable() {
@@ -169,8 +174,8 @@ func (i *instance) mountAt(target string) string {
 // dataDir is "" for a service other than the database and the worker.
 func (i *instance) dataDir() string { return i.mountAt("/data") }
 
-// lacksSnapshots reports whether a path is in a real host directory or directory volume.
-func (s *shop) lacksSnapshots(m *Machine, path string) bool {
+// isRealDirectory reports whether a path is in a real host directory or directory volume.
+func (s *shop) isRealDirectory(m *Machine, path string) bool {
 	if isWithin(path, s.disks[m].root) {
 		return true
 	}

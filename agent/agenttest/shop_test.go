@@ -56,7 +56,11 @@ func (s *shop) randomHistory(seed uint64) []func() {
 		return []func(){next, next, next}
 	}
 	if s.layout.rehearses() {
-		return []func(){s.randomRehearsal, s.randomStepBetweenRehearsals, s.randomRehearsal, s.randomRehearsal}
+		steps := []func(){s.randomRehearsal, s.randomStepBetweenRehearsals, s.randomRehearsal, s.randomRehearsal}
+		if s.layout.hasDirectories() {
+			steps = append(steps, s.randomReleaseWithDirectories, s.randomUndoWithDirectories)
+		}
+		return steps
 	}
 	return []func(){s.randomStep, s.randomStep, s.randomStep, s.randomStep, s.randomTrial, s.randomStep}
 }
@@ -127,6 +131,9 @@ func inShopWith(t *testing.T, seed uint64, l layout, history func(*shop)) {
 		ctx, cancel := context.WithCancel(t.Context())
 		s = newShop(ctx, t, seed)
 		s.layout = l
+		for i, m := range s.machines {
+			s.storeDirectories(m, seed+uint64(i))
+		}
 		dog.events.Store(s.trace)
 		s.open()
 		if !s.violated() {
