@@ -40,10 +40,10 @@ const mirrorCost = `mirrored by default, so that applications keep their data an
            when a node fails. Writes are slower, and Pods with volumes pause if
            two nodes are lost at once. To decline, pass --no-mirror.`
 
-const oneCopyCost = `one copy each, with snapshots, undo, trials and backups without a
-           freeze. They get mirrors when the cluster has three nodes. A busy
-           database commits about a quarter less than on a plain directory.
-           To decline, pass --no-mirror.`
+const oneCopyCost = `one copy each, with snapshots and backups that need no freeze. They
+           get mirrors when the cluster has three nodes. A busy database
+           commits about a quarter less than on a plain directory. To decline,
+           pass --no-mirror.`
 
 const twoNodeVolumes = `directories, each with a replica that is a few minutes old. New
            volumes are mirrored once the cluster has three nodes, and their

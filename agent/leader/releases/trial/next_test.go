@@ -108,6 +108,17 @@ func TestNext(t *testing.T) {
 			h.Run.Files = []release.File{{Claim: "conf", State: release.FileWriting}}
 		}
 		aborted = func(h *release.History, _ *Observed) { h.Trial.Verdict = release.VerdictAborted }
+
+		directories = func(state storage.ClaimState) given {
+			return func(h *release.History, _ *Observed) {
+				h.Trial.Directories = []string{"/srv"}
+				h.Releases[0].Data.Directories = &release.DirectoryData{Names: h.Trial.Directories, State: state, Background: true}
+			}
+		}
+		withDirectory     = func(h *release.History, _ *Observed) { h.Trial.Directories = []string{"/srv"} }
+		savingDirectory   = directories(storage.ClaimPending)
+		savedDirectory    = directories(storage.ClaimSaved)
+		directoryNotSaved = directories(storage.ClaimFailed)
 	)
 	const (
 		abortOpen    = "aborted, remove release, open"
@@ -134,6 +145,9 @@ func TestNext(t *testing.T) {
 			{results{Pull: {}, Examine: problem}, []given{late}, abortOpen},
 			{results{Pull: {At: time.Hour}, Examine: problem}, []given{late}, "wait [examine]"},
 			{results{Pull: {}, Examine: {}}, nil, "to holding"},
+			{results{Pull: {}}, []given{withDirectory}, "do " + string(ReadDirectories)},
+			{results{Pull: {}, ReadDirectories: problem}, []given{withDirectory}, abortOpen},
+			{results{Pull: {}, ReadDirectories: {At: time.Hour}, Examine: problem}, []given{withDirectory, late}, "wait [examine]"},
 		},
 		release.TrialHolding: {
 			{nil, nil, "do confirm"},
@@ -163,6 +177,8 @@ func TestNext(t *testing.T) {
 			{nil, []given{noSnapshot}, abortStopped},
 			{nil, []given{notSaved, overlaid}, "aborted, remove release, to recovering, overlaid false, restart"},
 			{nil, nil, "to starting"},
+			{nil, []given{savingDirectory}, "to starting"},
+			{nil, []given{directoryNotSaved}, abortStopped},
 			{nil, []given{rehearses, unused}, "to starting, overlaid true"},
 		},
 		release.TrialStarting: {
@@ -202,6 +218,10 @@ func TestNext(t *testing.T) {
 			{results{EndRehearsal: {}, Revert: problem}, []given{late}, abortStarted},
 			{results{EndRehearsal: {}, Revert: {}}, nil, "do reset"},
 			{results{EndRehearsal: {}, Revert: {}, Reset: {}}, nil, "to repeating"},
+			{results{EndRehearsal: {}, Revert: {}, Reset: {}}, []given{savedDirectory}, "to repeating"},
+			{results{EndRehearsal: {}, Revert: {}, Reset: {}}, []given{savingDirectory}, "wait [end rehearsal revert reset]"},
+			{results{EndRehearsal: {}, Revert: {}, Reset: {}}, []given{savingDirectory, late}, abortStarted},
+			{results{EndRehearsal: {}, Revert: {}, Reset: {}}, []given{directoryNotSaved}, abortStarted},
 		},
 		release.TrialRepeating: {
 			{nil, nil, "do judge"},

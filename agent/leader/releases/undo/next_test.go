@@ -8,6 +8,7 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
+	"github.com/skein-dev/skein/agent/object/directory"
 	"github.com/skein-dev/skein/agent/object/release"
 	"github.com/skein-dev/skein/agent/object/storage"
 )
@@ -65,6 +66,20 @@ func TestNext(t *testing.T) {
 		codeOnly   = func(h *release.History, _ *Observed) { h.Undo.Claims = nil }
 		deployment = func(h *release.History, _ *Observed) { h.Name = release.DeploymentHistory("web") }
 		hasRun     = func(h *release.History, _ *Observed) { h.Run = &release.Run{ID: "u"} }
+
+		directories = func(current, last *directory.Revert) given {
+			return func(h *release.History, o *Observed) {
+				h.Undo.Directories = &release.UndoDirectories{Snapshot: "s", Names: []string{"/srv"}}
+				o.Directories = &directory.State{Revert: current, LastRevert: last}
+			}
+		}
+		withDirectory     = directories(nil, nil)
+		savingDirectory   = directories(&directory.Revert{Request: "undo-u", Phase: directory.RevertSaving}, nil)
+		savedDirectory    = directories(&directory.Revert{Request: "undo-u", Phase: directory.RevertWaiting}, nil)
+		directoryNotSaved = directories(nil, &directory.Revert{Request: "undo-u", Problem: "no room"})
+		writingDirectory  = directories(&directory.Revert{Request: "undo-u", Phase: directory.RevertWriting}, nil)
+		directoryIsStuck  = directories(&directory.Revert{Request: "undo-u", Phase: directory.RevertWriting, Problem: "no"}, nil)
+		revertedDirectory = directories(nil, &directory.Revert{Request: "undo-u"})
 	)
 
 	for phase, rows := range map[release.UndoPhase][]struct {
@@ -82,6 +97,12 @@ func TestNext(t *testing.T) {
 			{results{StopPods: {}, Revert: refused}, nil, "wait"},
 			{results{StopPods: {}, Revert: refused}, []given{late}, "fail"},
 			{results{StopPods: {}, Revert: refused}, []given{late, replaces}, "resume first"},
+			{stopped, []given{withDirectory}, "do save directories"},
+			{results{StopPods: {}, SaveDirectories: refused}, []given{withDirectory}, "fail"},
+			{stopped, []given{savingDirectory}, "wait"},
+			{stopped, []given{directoryNotSaved}, "fail"},
+			{stopped, []given{savedDirectory}, "do revert"},
+			{stopped, []given{savedDirectory, codeOnly}, "to restoring, release 3"},
 		},
 		release.UndoReverting: {
 			{nil, nil, "do stop pods"},
@@ -101,6 +122,11 @@ func TestNext(t *testing.T) {
 			{results{StopPods: {}, WriteObjects: refused}, nil, "stuck"},
 			{results{StopPods: {}, WriteObjects: {}}, []given{stuck, retryDue}, "to starting, release 2"},
 			{results{StopPods: {}, WriteObjects: {}}, []given{deployment}, "succeed"},
+			{results{StopPods: {Running: "db"}}, []given{savedDirectory}, "wait"},
+			{stopped, []given{savedDirectory}, "do revert directories"},
+			{stopped, []given{writingDirectory}, "wait"},
+			{stopped, []given{directoryIsStuck}, "stuck"},
+			{stopped, []given{revertedDirectory}, "continue"},
 		},
 		release.UndoStarting: {
 			{nil, nil, "do add run"},
