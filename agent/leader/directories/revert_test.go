@@ -85,6 +85,11 @@ func TestRevertThatCannotSaveChangesNothing(t *testing.T) {
 				if log := w.takeLog(); hasWrite(log) || slices.Contains(log, "leader stops a Pod") {
 					t.Errorf("the revert has had an effect: %q", log)
 				}
+				w.locked(func() {
+					if got := w.nodes["n1"].failed; !slices.Equal(got, []string{"r"}) {
+						t.Errorf("n1 knows of the failed reverts %q, so it keeps the Pods from starting", got)
+					}
+				})
 			})
 		})
 	}

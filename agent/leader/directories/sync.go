@@ -178,6 +178,9 @@ func addState(req *skeinv1.SyncDirectoriesRequest, node string, s *directory.Sta
 	for r := s.Revert; r != nil; r = r.Replaced {
 		req.Reverts = append(req.Reverts, r.Request)
 	}
+	if last := s.LastRevert; last != nil && last.Problem != "" && !slices.Contains(req.GetReverts(), last.Request) {
+		req.FailedReverts = append(req.FailedReverts, last.Request)
+	}
 }
 
 // call sends the requests that have changed or need a repetition, and returns the responses.

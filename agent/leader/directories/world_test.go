@@ -151,6 +151,7 @@ type node struct {
 	failures map[string]error    // by action
 	problem  string              // of each directory in a new snapshot
 	users    []string            // Pods that use the directories for as long as they exist
+	failed   []string            // requests of reverts
 	lastSet  *skeinv1.DirectorySet
 }
 
@@ -184,6 +185,7 @@ func (n *node) Sync(_ context.Context, req *skeinv1.SyncDirectoriesRequest) (*sk
 		return nil, err
 	}
 
+	n.failed = req.GetFailedReverts()
 	for _, id := range req.GetDelete() {
 		delete(n.stored, id)
 	}

@@ -257,7 +257,10 @@ type SyncDirectoriesRequest struct {
 	Keep   []string `protobuf:"bytes,2,rep,name=keep,proto3" json:"keep,omitempty"`
 	Delete []string `protobuf:"bytes,3,rep,name=delete,proto3" json:"delete,omitempty"` // IDs of snapshots
 	// The requests of the reverts in progress. The callee abandons others that have not begun to write.
-	Reverts       []string `protobuf:"bytes,4,rep,name=reverts,proto3" json:"reverts,omitempty"`
+	Reverts []string `protobuf:"bytes,4,rep,name=reverts,proto3" json:"reverts,omitempty"`
+	// The requests of reverts that have failed. The callee abandons them at once, whereas one that is merely
+	// missing from reverts may be newer than this message.
+	FailedReverts []string `protobuf:"bytes,5,rep,name=failed_reverts,json=failedReverts,proto3" json:"failed_reverts,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -316,6 +319,13 @@ func (x *SyncDirectoriesRequest) GetDelete() []string {
 func (x *SyncDirectoriesRequest) GetReverts() []string {
 	if x != nil {
 		return x.Reverts
+	}
+	return nil
+}
+
+func (x *SyncDirectoriesRequest) GetFailedReverts() []string {
+	if x != nil {
+		return x.FailedReverts
 	}
 	return nil
 }
@@ -1119,12 +1129,13 @@ const file_skein_v1_directorysnapshot_proto_rawDesc = "" +
 	"\aproblem\x18\x02 \x01(\tR\aproblem\x12\x14\n" +
 	"\x05quiet\x18\x03 \x01(\bR\x05quiet\x12\x16\n" +
 	"\x06shared\x18\x04 \x01(\bR\x06shared\x12\x14\n" +
-	"\x05bytes\x18\x05 \x01(\x03R\x05bytes\"\x8c\x01\n" +
+	"\x05bytes\x18\x05 \x01(\x03R\x05bytes\"\xb3\x01\n" +
 	"\x16SyncDirectoriesRequest\x12,\n" +
 	"\x05bases\x18\x01 \x03(\v2\x16.skein.v1.DirectorySetR\x05bases\x12\x12\n" +
 	"\x04keep\x18\x02 \x03(\tR\x04keep\x12\x16\n" +
 	"\x06delete\x18\x03 \x03(\tR\x06delete\x12\x18\n" +
-	"\areverts\x18\x04 \x03(\tR\areverts\"\x9e\x01\n" +
+	"\areverts\x18\x04 \x03(\tR\areverts\x12%\n" +
+	"\x0efailed_reverts\x18\x05 \x03(\tR\rfailedReverts\"\x9e\x01\n" +
 	"\x17SyncDirectoriesResponse\x12.\n" +
 	"\x05bases\x18\x01 \x03(\v2\x18.skein.v1.DirectoryBasesR\x05bases\x12?\n" +
 	"\tsnapshots\x18\x02 \x03(\v2!.skein.v1.StoredDirectorySnapshotR\tsnapshots\x12\x12\n" +

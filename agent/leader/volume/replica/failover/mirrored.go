@@ -11,6 +11,7 @@ import (
 	"github.com/skein-dev/skein/agent/leader/volume/replica/model"
 	"github.com/skein-dev/skein/agent/leader/volume/replica/refuse"
 	"github.com/skein-dev/skein/agent/object"
+	"github.com/skein-dev/skein/agent/object/projectop"
 	"github.com/skein-dev/skein/agent/object/release"
 	"github.com/skein-dev/skein/agent/object/storage"
 	"github.com/skein-dev/skein/consensus/state"
@@ -245,10 +246,10 @@ func (p *Promoter) forceMirrored(g *model.Group, v *model.Volume, plan failoverp
 	return losses + g.Names() + " failed over to node " + plan.To, nil
 }
 
-// awaitsTiedPods reports whether a trial has stopped the Pods of a volume, and a directory volume or a host
-// path ties them to its owner. If the volume failed over alone, no node could run them again.
+// awaitsTiedPods reports whether a trial or an undo has stopped the Pods of a volume, and a directory volume or
+// a host path ties them to its owner. If the volume failed over alone, no node could run them again.
 func (p *Promoter) awaitsTiedPods(v *model.Volume) bool {
-	if v.Used || p.View.TrialOf(v) == nil {
+	if v.Used || !p.isInOperation(v) {
 		return false
 	}
 	if len(v.Group.Directories()) > 0 {
@@ -272,4 +273,16 @@ func (p *Promoter) awaitsTiedPods(v *model.Volume) bool {
 		}
 	}
 	return false
+}
+
+// isInOperation reports whether a trial or an undo may revert a volume.
+func (p *Promoter) isInOperation(v *model.Volume) bool {
+	claim := v.ClaimRef()
+	if claim == nil {
+		return false
+	}
+	if op := projectop.Of(p.View.Store, claim.Namespace); op != nil && op.HasClaim(claim.Name) {
+		return true
+	}
+	return p.View.TrialOf(v) != nil
 }
