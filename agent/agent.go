@@ -76,7 +76,7 @@ func cleanUpRemoved(ctx context.Context, cfg Config) error {
 	if err != nil {
 		return fmt.Errorf("open volume store: %w", err)
 	}
-	if err := errors.Join(killMirrors(cfg), bootstrap.RemoveVolumes(volumes), removeFileVersions(cfg)); err != nil {
+	if err := errors.Join(killMirrors(cfg), bootstrap.RemoveVolumes(volumes), removeFileVersions(cfg), removeDirectorySnapshots(cfg)); err != nil {
 		return err
 	}
 	if id, err := identity.Load(identityDir(cfg)); err == nil {
@@ -144,6 +144,7 @@ func (a *Agent) assemble(ctx context.Context) (err error) {
 
 	a.leader = newLeader(a.cfg, a.auth, a.cluster, a.runtime, a.network, a.node.Node, laterAPI)
 	a.api = newAPI(a.cfg, a.auth, a.cluster, a.runtime, a.network, a.volume, a.observe, a.node, a.leader)
+	a.api.connectDirectorySnapshots()
 	return nil
 }
 
@@ -200,6 +201,7 @@ func (a *Agent) cleanUp(ctx context.Context) error {
 		killMirrors(*a.cfg),
 		bootstrap.RemoveVolumes(a.runtime.volumes),
 		removeFileVersions(*a.cfg),
+		removeDirectorySnapshots(*a.cfg),
 		a.network.remove(ctx),
 	)
 }

@@ -22,6 +22,7 @@ import (
 	"github.com/skein-dev/skein/agent/node/images"
 	"github.com/skein-dev/skein/agent/node/maintenance"
 	"github.com/skein-dev/skein/agent/observe/history"
+	"github.com/skein-dev/skein/agent/volume/dirsnapshot"
 	"github.com/skein-dev/skein/agent/volume/hostrestore"
 	"github.com/skein-dev/skein/internal/docker/dockerproject"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
@@ -46,6 +47,7 @@ type nodeGroup struct {
 	discovery   *dockersocket.Server
 	dockerGuard *dockerguard.Guard
 	hostRestore *hostrestore.Restorer
+	snapshots   *dirsnapshot.Service // nil on a simulated host
 }
 
 func newNode(cfg *Config, disks disks, cluster *clusterGroup, runtime *runtimeGroup, network *networkGroup, volume *volumeGroup,
@@ -67,6 +69,10 @@ func newNode(cfg *Config, disks disks, cluster *clusterGroup, runtime *runtimeGr
 	if err != nil {
 		return nil, err
 	}
+	g.snapshots, err = g.openDirectorySnapshots()
+	if err != nil {
+		return nil, err
+	}
 	g.Node = g.newPodRunner(hostInfo, archive)
 	g.announceImageRebuild()
 	return g, nil
@@ -74,7 +80,7 @@ func newNode(cfg *Config, disks disks, cluster *clusterGroup, runtime *runtimeGr
 
 // run runs all components but the maintenance host, which starts with the API.
 func (g *nodeGroup) run(ctx context.Context) error {
-	return together(g.Run, g.dockerGuard.Run, g.discovery.Run, g.hostRestore.Run, g.followPodConfig)(ctx)
+	return together(g.Run, g.dockerGuard.Run, g.discovery.Run, g.hostRestore.Run, g.runDirectorySnapshots, g.followPodConfig)(ctx)
 }
 
 func (g *nodeGroup) newPodRunner(hostInfo containerspec.Machine, archive *history.History) *node.Node {
@@ -105,6 +111,7 @@ func (g *nodeGroup) newPodRunner(hostInfo containerspec.Machine, archive *histor
 		Records:         filepath.Join(g.cfg.DataDir, "records"),
 		HostData:        filepath.Join(g.cfg.DataDir, "host-paths.json"),
 		CheckHostMount:  g.hostRestore.CheckMount,
+		Reverts:         g.reverts(),
 		LogFiles:        logfiles.New(logfiles.Config{Root: logfiles.Root, Records: logfiles.Records(g.cfg.DataDir), Logs: g.runtime.driver.Logs, Logger: g.cfg.Logger}),
 		Resolv:          g.cfg.Host.Resolv,
 		Network:         podNetwork{g.network.dataplane, g.cluster.Cluster},

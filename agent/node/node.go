@@ -132,6 +132,7 @@ type Config struct {
 	Records         string                   // directory for Pod records; if empty, they are kept in memory
 	HostData        string                   // file for the records of host paths; if empty, they are kept in memory
 	CheckHostMount  func(path string) error  // refuses a host path that is being restored; may be nil
+	Reverts         Reverts                  // may be nil
 	Logger          *slog.Logger
 }
 
@@ -161,6 +162,7 @@ type Node struct {
 	interruptions *interruptions // wraps the configured driver
 
 	mirrorHold mirrorHold
+	starting   startingPods
 
 	shuttingDown atomic.Bool // no container may start; see [Node.Shutdown]
 	shutdownMu   sync.Mutex  // held during Shutdown; guards resume

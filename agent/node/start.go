@@ -321,6 +321,10 @@ func (w *podWorker) startOnce(ctx context.Context, pod *corev1.Pod, c *corev1.Co
 	spec.Labels[labelImage] = digest
 	spec.Labels[labelPodVersion] = w.node.podVersion(pod)
 	defer w.node.countStart(pod)()
+	defer w.node.starting.add(pod)()
+	if err := w.node.checkReverts(pod); err != nil {
+		return reasonConfig, err
+	}
 	if err := w.node.fenceMirrors(ctx, pod); err != nil { // before the mounts, so that they are not older than the lease
 		return reasonVolume, err
 	}

@@ -7,6 +7,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/skein-dev/skein/agent/object/storage"
@@ -32,6 +33,13 @@ type Meter interface {
 	// NoteFreeze records for how long the Pods of some volumes were frozen. If they could not be read
 	// in time, that is the limit.
 	NoteFreeze(ids []string, took time.Duration)
+}
+
+// A Guard is an optional interface of Pods.
+type Guard interface {
+	// WatchReverts returns a function that fails if any of the data has been partly reverted to a snapshot at
+	// some time since this call. A freeze does not pause a revert.
+	WatchReverts(ids []string) (check func() error)
 }
 
 // Hooks describes the hooks of one Run.
@@ -66,6 +74,23 @@ type Plan struct {
 
 // RunPlan is like Run, with more options.
 func RunPlan(ctx context.Context, pods Pods, plan Plan, read func(replication.Freezer) error) (Hooks, error) {
+	guard, isGuard := pods.(Guard)
+	if !isGuard {
+		return runPlan(ctx, pods, plan, read)
+	}
+
+	check := guard.WatchReverts(slices.Concat(plan.Hooked, plan.Frozen))
+	if err := check(); err != nil {
+		return Hooks{}, err
+	}
+	hooks, err := runPlan(ctx, pods, plan, read)
+	if err != nil {
+		return hooks, err
+	}
+	return hooks, check()
+}
+
+func runPlan(ctx context.Context, pods Pods, plan Plan, read func(replication.Freezer) error) (Hooks, error) {
 	ids := plan.Hooked
 	unlock, err := pods.LockVolumes(ctx, ids)
 	if err != nil {

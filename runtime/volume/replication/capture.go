@@ -65,6 +65,7 @@ type Capture struct {
 	store    *Store
 	members  []*capturer
 	unfrozen bool
+	progress *index // see Progress
 }
 
 // A Source is one member of a Capture.
@@ -106,10 +107,20 @@ func (c *Capture) Add(ctx context.Context, src Source) (err error) {
 
 	if _, err := w.livePass(ctx); err != nil {
 		w.stopTracking()
+		c.progress = w.partial
 		return err
 	}
 	c.members = append(c.members, w)
 	return nil
+}
+
+// Progress describes what the Destination had received when the last call to Add failed, or returns nil. The
+// result is no state of the tree, and is useful only as Source.Since.
+func (c *Capture) Progress() *Baseline {
+	if c.progress == nil {
+		return nil
+	}
+	return &Baseline{index: c.progress}
 }
 
 // Len returns the number of members.
@@ -190,6 +201,8 @@ type capturer struct {
 	tree   *Tree
 	dst    Destination
 	sent   *index // the state of dst
+	// partial is set by a pass whose scan has failed. dst has the content of its files.
+	partial *index
 
 	tracker     *tracker // may be nil
 	untrackable bool
@@ -232,8 +245,12 @@ func (w *capturer) livePass(ctx context.Context) (r passResult, err error) {
 		return queue.Add(queuedCall{c, queue.Keep(data)}, len(data))
 	})
 	r.took = time.Since(start) - s.waited
-	if err := cmp.Or(queue.Close(), scanErr); err != nil {
+	if err := queue.Close(); err != nil {
 		return r, err
+	}
+	if scanErr != nil {
+		w.partial = s.last.withStart(s.entries)
+		return r, scanErr
 	}
 
 	w.sent = scanned

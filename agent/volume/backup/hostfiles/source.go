@@ -110,12 +110,17 @@ func (f *filter) omitsDir(parentFD int, name, path string) bool {
 		return true
 	}
 
-	var st unix.Stat_t
-	isBackup := clusterbackup.IsBackupEntry(name) && unix.Fstatat(parentFD, clusterbackup.MarkFile, &st, unix.AT_SYMLINK_NOFOLLOW) == nil
+	isBackup := IsBackupDir(parentFD, name)
 	if isBackup {
 		f.skipped[f.root+"/"+path] = true
 	}
 	return isBackup
+}
+
+// IsBackupDir reports whether a subdirectory of an open directory belongs to a destination of backups.
+func IsBackupDir(parentFD int, name string) bool {
+	var st unix.Stat_t
+	return clusterbackup.IsBackupEntry(name) && unix.Fstatat(parentFD, clusterbackup.MarkFile, &st, unix.AT_SYMLINK_NOFOLLOW) == nil
 }
 
 const unlimited = math.MaxInt64
