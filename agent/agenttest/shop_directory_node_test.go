@@ -104,6 +104,9 @@ func (n *directoryNode) copy(set *skeinv1.DirectorySet) (directorySnapshot, erro
 	return snapshot, nil
 }
 
+// maxRequestAge is how much older than a revert a request of Sync may be.
+const maxRequestAge = 10 * time.Second
+
 func (n *directoryNode) Sync(_ context.Context, req *skeinv1.SyncDirectoriesRequest) (*skeinv1.SyncDirectoriesResponse, error) {
 	if err := n.proc.enter(); err != nil {
 		return nil, err
@@ -119,7 +122,9 @@ func (n *directoryNode) Sync(_ context.Context, req *skeinv1.SyncDirectoriesRequ
 	defer d.mu.Unlock()
 	maps.DeleteFunc(d.snapshots, func(id string, _ directorySnapshot) bool { return slices.Contains(req.GetDelete(), id) })
 	maps.DeleteFunc(d.holds, func(request string, hold *directoryHold) bool {
-		return !hold.writing && !slices.Contains(req.GetReverts(), request)
+		isAged := time.Since(hold.since) > maxRequestAge
+		isForgotten := isAged && !slices.Contains(req.GetReverts(), request)
+		return !hold.writing && (isForgotten || slices.Contains(req.GetFailedReverts(), request))
 	})
 	for _, id := range slices.Sorted(maps.Keys(d.snapshots)) {
 		res.Snapshots = append(res.Snapshots, &skeinv1.StoredDirectorySnapshot{Id: id, Directories: slices.Sorted(maps.Keys(d.snapshots[id]))})

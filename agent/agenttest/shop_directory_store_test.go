@@ -29,6 +29,7 @@ type directorySnapshot map[string]fstest.MapFS
 // A directoryHold keeps containers from mounting the directories of a revert.
 type directoryHold struct {
 	dirs    []string
+	since   time.Time
 	saved   bool // the present state is set aside
 	writing bool
 }
@@ -109,7 +110,7 @@ func (d *directoryStore) hold(request string, dirs []string) directoryHold {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if d.holds[request] == nil {
-		d.holds[request] = &directoryHold{dirs: dirs}
+		d.holds[request] = &directoryHold{dirs: dirs, since: time.Now()}
 	}
 	return *d.holds[request]
 }

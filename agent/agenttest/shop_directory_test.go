@@ -54,6 +54,25 @@ func TestUndoIsRefusedAfterDirectoriesLostTheirSnapshot(t *testing.T) {
 	})
 }
 
+// The present state cannot be set aside, so neither the directory nor the mirrored volume may return.
+func TestUndoWithoutRoomChangesNoData(t *testing.T) {
+	inTriedShopWith(t, oneNode, hostAndMirror, goodVersion, func(s *shop) {
+		s.apply(s.owner, noMishap)
+		s.eachStore(func(d *directoryStore) { d.full = true })
+
+		s.begin(&step{revertsData: true})
+		cmd := s.finish(s.launch(s.owner, undoWithDataArgs(1)...))
+		if cmd.code == 0 || !strings.Contains(cmd.output, noRoom) {
+			s.fail("got exit code %d, want a failure for lack of room:\n%s", cmd.code, cmd.output)
+		}
+		s.await("the newer version runs again", func() string {
+			_, problem := s.observe(s.current)
+			return problem
+		})
+		s.checkAcknowledged(s.step.before.minUploads)
+	})
+}
+
 // A directoryCut is a power cut while the node with the uploads is in a phase.
 type directoryCut struct {
 	name   string
