@@ -184,7 +184,8 @@ func (p *project) claimMember(name string) directory.Member {
 // leave returns the value of DirectorySet.Leave.
 func (p *project) leave() (paths []string) {
 	for name, writable := range object.MountsOf(nil, p.workloads...).HostPaths {
-		if name = path.Clean(name); !writable || p.excludes(name) {
+		name = path.Clean(name)
+		if !writable || p.excludes(name) {
 			paths = append(paths, name)
 		}
 	}

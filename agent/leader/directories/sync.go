@@ -308,7 +308,8 @@ func (y *syncer) unsaved(s *directory.State, responses map[string]*skeinv1.SyncD
 				withResults(members, m.Node, bases.GetDirectories())
 			}
 		}
-		if m = members[0]; m.Problem != "" {
+		m = members[0]
+		if m.Problem != "" {
 			m.Bytes = 0
 			m.Problem = strings.ToValidUTF8(m.Problem, "?")
 			unsaved = append(unsaved, m)

@@ -278,9 +278,6 @@ func (p *Promoter) awaitsTiedPods(v *model.Volume) bool {
 // isInOperation reports whether a trial or an undo may revert a volume.
 func (p *Promoter) isInOperation(v *model.Volume) bool {
 	claim := v.ClaimRef()
-	if claim == nil {
-		return false
-	}
 	if op := projectop.Of(p.View.Store, claim.Namespace); op != nil && op.HasClaim(claim.Name) {
 		return true
 	}
