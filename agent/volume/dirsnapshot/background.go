@@ -36,6 +36,8 @@ type task struct {
 	name      string // identifies it for retries
 	namespace string // is locked meanwhile, unless it is empty
 	run       func(ctx context.Context, pace func()) error
+	// outlastsRequests means that no request interrupts it. Frequent ones would keep it from ending.
+	outlastsRequests bool
 }
 
 // A worker is the state of Run.
@@ -95,7 +97,7 @@ func (w *worker) removeOrphans() {
 // work runs the most urgent task, and reports whether there was one.
 func (w *worker) work(ctx context.Context) bool {
 	w.closeSessions(func(x *session) bool { return w.isOver(x.parked, sessionLifetime) })
-	ctx, cancel := context.WithCancel(ctx)
+	untilRequest, cancel := context.WithCancel(ctx)
 	defer cancel()
 	if !w.begin(cancel) {
 		return false
@@ -104,6 +106,9 @@ func (w *worker) work(ctx context.Context) bool {
 	t := w.next()
 	if t == nil {
 		return false
+	}
+	if !t.outlastsRequests {
+		ctx = untilRequest
 	}
 	err := w.runTask(ctx, t)
 	if err != nil && ctx.Err() == nil {
@@ -168,7 +173,7 @@ func (w *worker) evictionTasks(c *catalog) []*task {
 	}
 
 	const name = "free space"
-	return []*task{{name: name, run: func(ctx context.Context, _ func()) error {
+	return []*task{{name: name, outlastsRequests: true, run: func(ctx context.Context, _ func()) error {
 		err := w.yield(ctx, nil, isShort)
 		if err == nil && isShort() { // the rest belongs to reverts
 			w.retryAt[name] = w.cfg.Now().Add(retryInterval)

@@ -140,7 +140,7 @@ func (s *Service) refresh(ctx context.Context, key string, b *base, pace func())
 
 	delay := refreshInterval
 	switch {
-	case refused == errNeedsEviction:
+	case refused != nil && refused.needsEviction:
 		m.Problem = ""
 	case refused != nil: // examining it again takes a walk
 	case isFirst || m.Problem != "":

@@ -173,6 +173,10 @@ func (c *catalog) isReverting(namespace string) bool {
 	return slices.ContainsFunc(c.Reverts, func(r *revert) bool { return r.Namespace == namespace })
 }
 
+func (c *catalog) isPartlyReverted(namespace string) bool {
+	return slices.ContainsFunc(c.Reverts, func(r *revert) bool { return r.Namespace == namespace && r.isWriting() })
+}
+
 // removeSnapshots removes the snapshots that match.
 func (c *catalog) removeSnapshots(match func(*snapshot) bool) {
 	c.Snapshots = slices.DeleteFunc(c.Snapshots, func(s *snapshot) bool {

@@ -60,6 +60,8 @@ type reader struct {
 type refusal struct {
 	text       string
 	isTooLarge bool
+	// needsEviction means that the job does not evict, and that a snapshot would find room.
+	needsEviction bool
 }
 
 func (r *refusal) Error() string { return r.text }
@@ -94,7 +96,7 @@ func (j *job) close() {
 func (r *reader) read() error {
 	err := r.readOnce()
 	r.refuseIf(err)
-	if err == nil || r.refusal != nil {
+	if err == nil || r.isRefused() {
 		return nil
 	}
 	if r.job.ctx.Err() != nil {
@@ -102,6 +104,8 @@ func (r *reader) read() error {
 	}
 	return fmt.Errorf("read %s: %w", r.Name, err)
 }
+
+func (r *reader) isRefused() bool { return r.refusal != nil }
 
 // refuseIf sets r.refusal if err means that the directory does not fit.
 func (r *reader) refuseIf(err error) {
@@ -257,7 +261,7 @@ func (*reader) Begin(replication.File, bool) error { return nil }
 
 // Block implements replication.Destination.
 func (r *reader) Block(_ int, data []byte) error {
-	if r.job.dryRun || r.refusal != nil {
+	if r.job.dryRun || r.isRefused() {
 		return nil
 	}
 
@@ -269,7 +273,7 @@ func (r *reader) Block(_ int, data []byte) error {
 	}
 
 	r.refuseIf(err)
-	if r.refusal != nil && !isFirstPass {
+	if r.isRefused() && !isFirstPass {
 		return nil
 	}
 	return err
@@ -295,7 +299,7 @@ func (j *job) finish() error {
 // save stores the index of the last pass, makes all blocks durable, and sets r.Index. If the store refuses the
 // directory, it sets r.refusal and returns nil.
 func (r *reader) save() error {
-	if r.refusal != nil {
+	if r.isRefused() {
 		return nil
 	}
 	if r.job.maxSize < math.MaxInt64 && dataSize(r.present) > r.job.maxSize {
@@ -305,7 +309,7 @@ func (r *reader) save() error {
 
 	stream, err := r.putIndex(r.present)
 	r.refuseIf(err)
-	if r.refusal != nil {
+	if r.isRefused() {
 		return nil
 	}
 	if err != nil {
@@ -338,7 +342,7 @@ func (j *job) recordBases(c *catalog) {
 			t.Base = r.Index
 			t.Measured = true
 			t.MountPoint = r.Disk.MountPoint
-		case r.refusal == nil:
+		case !r.isRefused():
 		case r.refusal.isTooLarge || !t.Measured:
 			t.dropBase()
 		default:
@@ -353,7 +357,7 @@ func (j *job) keepProgress() {
 	j.evicts = false
 	for _, r := range j.readers {
 		switch {
-		case r.Index != nil || r.refusal != nil:
+		case r.Index != nil || r.isRefused():
 		case r.present != nil:
 			_ = r.save() // the next job reports it
 		case r.partial != nil:
@@ -380,7 +384,7 @@ func (j *job) outcome(d *directory) *member {
 	if d.same != nil {
 		source = d.same
 	}
-	if r := find(j.readers, func(r *reader) bool { return r.directory == source }); r != nil && r.refusal != nil {
+	if r := find(j.readers, func(r *reader) bool { return r.directory == source }); r != nil && r.isRefused() {
 		return &member{Name: d.Name, Problem: r.refusal.text, Shared: d.Shared}
 	}
 	if source.Index == nil {

@@ -37,8 +37,8 @@ type directory struct {
 // A diskID identifies the disk of a host path.
 type diskID struct {
 	MountPoint string `json:"mountPoint"`
-	// FS is the ID of the file system. XFS derives it from the device number, which may change with a boot, so
-	// the path's own inode identifies the disk too.
+	// FS is the ID of the file system. XFS and others derive it from the device number, which may change with a
+	// boot. There, the path's own inode identifies the disk too.
 	FS    [2]int32 `json:"fs"`
 	Inode uint64   `json:"inode,omitempty"`
 	Born  int64    `json:"born,omitempty"` // Unix nanoseconds, if the file system records them
@@ -134,10 +134,6 @@ func (l *locator) findHostPath(d *directory) error {
 		d.setProblem("it is neither a volume nor a clean, absolute path", false)
 		return nil
 	}
-	if slices.Contains(l.set.GetLeave(), d.Name) {
-		d.setProblem("the project is read from it", true)
-		return nil
-	}
 	if l.omits(d, d.Name) {
 		return nil
 	}
@@ -186,12 +182,15 @@ func (l *locator) examine(d *directory) error {
 		return &fs.PathError{Op: "statfs", Path: nearest, Err: err}
 	}
 	d.Disk = diskID{MountPoint: strings.ToValidUTF8(l.host.MountPoint(d.Path), "?"), FS: fsStat.Fsid.Val}
-	if !d.isAbsent && st.Mask&unix.STATX_BTIME != 0 {
+	hasStableID := fsStat.Type == unix.EXT4_SUPER_MAGIC || fsStat.Type == unix.BTRFS_SUPER_MAGIC
+	if !hasStableID && !d.isAbsent && st.Mask&unix.STATX_BTIME != 0 {
 		d.Disk.Inode = st.Ino
 		d.Disk.Born = st.Btime.Sec*1e9 + int64(st.Btime.Nsec)
 	}
 
 	switch {
+	case d.IsFile && slices.Contains(l.set.GetLeave(), d.Name):
+		d.setProblem("the project is read from it", true)
 	case l.hasVanished(d):
 		d.setProblem(problemVanished, false)
 	case d.isAbsent:

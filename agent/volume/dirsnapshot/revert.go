@@ -40,9 +40,13 @@ func (s *Service) PrepareRevert(ctx context.Context, req *skeinv1.DirectoryRever
 	r := c.revert(req.GetRequest())
 	hasBegun := c.ended(req.GetRequest()) != nil || r != nil && r.isWriting()
 	if !hasBegun {
-		x, pods, err := s.prepare(ctx, req)
+		limit := int64(maxUsed)
+		if c.isPartlyReverted(req.GetSet().GetNamespace()) {
+			limit = maxUsedToRecover
+		}
+		x, pods, err := s.prepare(ctx, req, limit)
 		if errors.Is(err, errRepaired) {
-			x, pods, err = s.prepare(ctx, req)
+			x, pods, err = s.prepare(ctx, req, limit)
 		}
 		if err != nil && ctx.Err() == nil { // the leader gives up too
 			return nil, errors.Join(err, s.abandon(func(r *revert) bool { return r.Request == req.GetRequest() }))
@@ -55,8 +59,8 @@ func (s *Service) PrepareRevert(ctx context.Context, req *skeinv1.DirectoryRever
 	return &skeinv1.PrepareDirectoryRevertResponse{SetAside: s.records.read().snapshot(req.GetSetAside()).results()}, nil
 }
 
-// prepare returns a session that is ready to write, or the Pods that prevent that.
-func (s *Service) prepare(ctx context.Context, req *skeinv1.DirectoryRevertRequest) (_ *session, pods []string, err error) {
+// prepare returns a session that is ready to write, or the Pods that prevent that. limit is job.maxUsed.
+func (s *Service) prepare(ctx context.Context, req *skeinv1.DirectoryRevertRequest, limit int64) (_ *session, pods []string, err error) {
 	x := s.unpark(req.GetSet().GetNamespace())
 	isReady := false
 	defer func() {
@@ -82,9 +86,7 @@ func (s *Service) prepare(ctx context.Context, req *skeinv1.DirectoryRevertReque
 		compare = (*session).compareAll
 	}
 	x.ctx = ctx
-	if s.isRecovering(r) {
-		x.maxUsed = maxUsedToRecover
-	}
+	x.maxUsed = limit
 
 	if err := compare(x); err != nil {
 		return nil, nil, err
@@ -94,11 +96,6 @@ func (s *Service) prepare(ctx context.Context, req *skeinv1.DirectoryRevertReque
 	}
 	isReady = true
 	return x, nil, nil
-}
-
-// isRecovering reports whether a revert continues or replaces one that has changed files.
-func (s *Service) isRecovering(r *revert) bool {
-	return slices.ContainsFunc(s.records.read().Reverts, func(other *revert) bool { return other.Namespace == r.Namespace && other.isWriting() })
 }
 
 // begin finds the directories of a revert, and holds them durably.
@@ -148,12 +145,20 @@ func (s *Service) abandon(match func(*revert) bool) error {
 
 // Revert makes directories equal to their snapshot, and releases them.
 func (s *Service) Revert(ctx context.Context, req *skeinv1.DirectoryRevertRequest) error {
+	if err := s.recentFailure(req); err != nil {
+		return err
+	}
 	leave, err := s.enter(ctx, req.GetSet().GetNamespace())
 	if err != nil {
 		return err
 	}
 	defer leave()
-	return s.revert(ctx, req)
+
+	err = s.revert(ctx, req)
+	if ctx.Err() == nil {
+		s.noteOutcome(req, err)
+	}
+	return err
 }
 
 // revert implements Revert. The caller has locked the namespace.
@@ -175,7 +180,7 @@ func (s *Service) revert(ctx context.Context, req *skeinv1.DirectoryRevertReques
 }
 
 func (s *Service) attempt(ctx context.Context, req *skeinv1.DirectoryRevertRequest) error {
-	x, pods, err := s.prepare(ctx, req)
+	x, pods, err := s.prepare(ctx, req, maxUsedToRecover)
 	if err != nil {
 		return err
 	}

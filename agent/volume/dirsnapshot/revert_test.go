@@ -297,6 +297,17 @@ func TestMissingOrChangedDisk(t *testing.T) {
 	wantRefusal(t, w, "s", "read-only")
 }
 
+func TestDiskWithAnotherDeviceNumber(t *testing.T) {
+	w := newWorld(t, 16, 16) // tmpfs has no stable ID either
+	write(t, w.data+"/file", "old")
+	w.take("s")
+	must(t, w.records.update(func(c *catalog) { c.snapshot("s").Members[0].Disk.FS[0]++ }))
+
+	write(t, w.data+"/file", "new")
+	w.revertTo("s", "r")
+	wantEqual(t, "file", read(t, w.data+"/file"), "old")
+}
+
 func TestImmutableFileIsRefused(t *testing.T) {
 	w := worldIn(t, newDisk(t).dir, newDisk(t).dir)
 	w.take("s")

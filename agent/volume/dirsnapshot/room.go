@@ -17,7 +17,7 @@ import (
 const (
 	// maxUsed is the percentage of its disk below which the store stays.
 	maxUsed = 80
-	// maxUsedToRecover applies while a directory is partly reverted, because its project is down meanwhile.
+	// maxUsedToRecover applies once the leader has committed to a revert, whose project is down until it ends.
 	maxUsedToRecover = 98
 
 	// checkInterval is the number of bytes after which the free space is read again.
@@ -42,8 +42,7 @@ func (j *job) noRoom() *refusal {
 	return &refusal{text: fmt.Sprintf("a snapshot would fill the disk of skein's data directory beyond %d%%", j.maxUsed)}
 }
 
-// errNeedsEviction is the refusal of a job that does not evict, if a snapshot would find room.
-var errNeedsEviction = &refusal{text: "a snapshot needs the space of older ones"}
+var errNeedsEviction = &refusal{text: "a snapshot needs the space of older ones", needsEviction: true}
 
 // reserve precedes each block that is added to the store.
 func (r *reader) reserve(bytes int64) error {

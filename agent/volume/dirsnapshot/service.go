@@ -63,6 +63,7 @@ type Service struct {
 	lastCall time.Time           // when a request that locks a namespace last ended
 	wanted   map[string]*base    // by the key of the tree
 	sessions map[string]*session // by namespace
+	failures map[string]failure  // of reverts, by namespace
 }
 
 // Open returns a Service that holds the directories of unfinished reverts. It changes nothing on the disk.
@@ -70,7 +71,7 @@ func Open(cfg Config) (*Service, error) {
 	cfg.MaxSize = cmp.Or(cfg.MaxSize, hostfiles.DefaultMaxUndecided)
 	s := &Service{
 		cfg: cfg, step: func(string) {}, wake: make(chan struct{}, 1),
-		requests: map[string]int{}, wanted: map[string]*base{}, sessions: map[string]*session{},
+		requests: map[string]int{}, wanted: map[string]*base{}, sessions: map[string]*session{}, failures: map[string]failure{},
 	}
 
 	var err error

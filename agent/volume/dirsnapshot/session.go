@@ -194,7 +194,7 @@ func (p *part) explain(err error) error {
 
 // compare plans the changes from the last pass to the snapshot.
 func (p *part) compare() error {
-	if p.refusal != nil {
+	if p.isRefused() {
 		return &obstacle{name: p.Name, problem: "its present state cannot be set aside: " + p.refusal.text}
 	}
 	if p.plan != nil && p.plan.Present.Is(p.present) {

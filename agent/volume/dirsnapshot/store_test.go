@@ -226,6 +226,21 @@ func TestBases(t *testing.T) {
 	wantEqual(t, "needs no timer", w.isEmpty(), true)
 }
 
+func TestRunCreatesARequestedBase(t *testing.T) {
+	w := newWorld(t, 16, 16)
+	write(t, w.data+"/file", noise(1, megabyte))
+	ctx, cancel := context.WithCancel(t.Context())
+	done := make(chan error, 1)
+	go func() { done <- w.Run(ctx) }()
+
+	for w.sync(&skeinv1.SyncDirectoriesRequest{Bases: []*skeinv1.DirectorySet{w.set}}).GetBusy() {
+		time.Sleep(time.Millisecond)
+	}
+	cancel()
+	must(t, <-done)
+	wantEqual(t, "megabytes", w.storeSize()/megabyte, 1)
+}
+
 func TestBaseGivesWayToASnapshot(t *testing.T) {
 	w := newWorld(t, 16, 16)
 	write(t, w.data+"/file", "data")
@@ -312,7 +327,9 @@ func TestSnapshotsYieldToProduction(t *testing.T) {
 	write(t, w.dataDir+"/log", noise(9, 2*megabyte))
 	wantEqual(t, "snapshots on a full disk", w.stored(), []string{"0", "before-r"})
 
+	write(t, w.data+"/note", "by the host")
 	must(t, w.Revert(t.Context(), w.request("0", "r")))
+	wantEqual(t, "later write", w.saved("before-r", "note"), "by the host")
 	wantEqual(t, "file", read(t, w.data+"/file"), noise(0, 3*megabyte))
 }
 
@@ -378,6 +395,34 @@ func TestDiskFillsDuringARevert(t *testing.T) {
 	must(t, os.Remove(w.project+"/filler"), w.Revert(t.Context(), req))
 	wantEqual(t, "files", describeTree(t, w.data), want)
 	wantEqual(t, "file that was set aside", w.saved("before-r", "file"), "truncated")
+}
+
+func TestStuckRevertBacksOff(t *testing.T) {
+	w := newWorld(t, 16, 4)
+	write(t, w.data+"/file", noise(1, megabyte))
+	w.take("s")
+	write(t, w.data+"/file", "truncated")
+	req := w.request("s", "r")
+	w.interruptRevert(req, "write file")
+	fill(t, w.project)
+
+	attempts := 0
+	w.step = func(name string) {
+		if name == "write file" {
+			attempts++
+		}
+	}
+	for range 1800 { // the leader's calls in an hour
+		wantError(t, w.Revert(t.Context(), req), "no space left on device")
+		w.now = w.now.Add(2 * time.Second)
+	}
+	if attempts < 60 || attempts > 90 {
+		t.Errorf("got %d attempts in an hour, want about one a minute", attempts)
+	}
+
+	must(t, os.Remove(w.project+"/filler"))
+	w.now = w.now.Add(maxBackoff)
+	must(t, w.Revert(t.Context(), req))
 }
 
 func TestDamageIsFoundBeforeAFileChanges(t *testing.T) {
