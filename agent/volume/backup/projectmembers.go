@@ -12,6 +12,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/skein-dev/skein/agent/volume/backup/hostfiles"
+	"github.com/skein-dev/skein/agent/volume/freeze"
 	"github.com/skein-dev/skein/agent/volume/mirror"
 	"github.com/skein-dev/skein/internal/backup/blocks"
 	"github.com/skein-dev/skein/internal/backup/clusterbackup"
@@ -98,12 +99,23 @@ func (c *projectCapture) readPaths(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
+		checkReverts := c.watchReverts(names) // a path without writers has no later pass
 		p.liveDirectory, err = c.readDirectory(ctx, capture, replication.Source{Tree: source.Tree}, c.w, names...)
 		if err != nil {
 			return err
 		}
+		if err := checkReverts(); err != nil {
+			return err
+		}
 	}
 	return nil
+}
+
+func (c *projectCapture) watchReverts(names []string) (check func() error) {
+	if guard, ok := c.cfg.Pods.(freeze.Guard); ok {
+		return guard.WatchReverts(names)
+	}
+	return func() error { return nil }
 }
 
 // captureFor returns the capture that reads a path. Its writers may be in projects that are not backed up.
