@@ -134,6 +134,7 @@ func (g *apiGroup) backendConfig() backend.Config {
 		LogDamage:      g.cluster.raftLog.damageText(),
 		Expel:          g.cluster.raft.Expel,
 		PackSnapshot:   g.volume.packSnapshot,
+		ListSnapshot:   g.volume.listSnapshot,
 		CloneVolumes:   g.volume.cloneVolumes,
 		Cluster: backend.Cluster{
 			ID: g.auth.id.ClusterID(), CA: g.auth.id.CA(), Ranges: g.auth.ranges, GossipKeys: g.auth.id.GossipKeys,

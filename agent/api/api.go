@@ -107,6 +107,7 @@ func New(cfg backend.Config, pages ...Page) *Server {
 	s.PathMoves = pathmoves.New(b, v)
 	s.HostRestores = hostrestores.New(b)
 	s.Directories = directories.New(b)
+	v.Directories = s.Directories
 	s.DockerProjects = dockerprojects.New(b, s.Inspection)
 	s.ProjectNetworks = projectnetworks.New(b)
 	s.Diagnoser.Inspector = s.Inspection

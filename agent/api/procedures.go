@@ -4,6 +4,7 @@ import (
 	"cmp"
 
 	"github.com/skein-dev/skein/agent/api/backend"
+	"github.com/skein-dev/skein/agent/api/directories"
 	"github.com/skein-dev/skein/agent/api/images"
 	"github.com/skein-dev/skein/agent/api/projectcopies"
 	"github.com/skein-dev/skein/agent/auth/authz"
@@ -239,12 +240,8 @@ var procedures = map[string]procedure{
 		p.add(p.action)
 		p.add(authz.Action("update", "", claimData).In(backend.NamespaceOrDefault(req.GetNamespace()), req.GetClaim()))
 	}),
-	rpc.VolumeSnapshotReadServiceReadSnapshotProcedure: byRequest("get", claimData, func(p *planner, req *skeinv1.ReadSnapshotRequest) {
-		p.in(req.GetNamespace(), req.GetClaim())
-	}),
-	rpc.VolumeSnapshotReadServiceListSnapshotFilesProcedure: byRequest("get", claimData, func(p *planner, req *skeinv1.ReadSnapshotRequest) {
-		p.in(req.GetNamespace(), req.GetClaim())
-	}),
+	rpc.VolumeSnapshotReadServiceReadSnapshotProcedure: byRequest("get", claimData, (*planner).snapshotFiles),
+	rpc.VolumeSnapshotReadServiceListSnapshotFilesProcedure: byRequest("get", claimData, (*planner).snapshotFiles),
 	rpc.ReleaseFileServiceUploadFilesProcedure: byRequest("update", claimData, func(p *planner, req *skeinv1.UploadFilesRequest) {
 		p.in(req.GetStart().GetNamespace(), req.GetStart().GetClaim())
 	}),
@@ -442,6 +439,17 @@ var procedures = map[string]procedure{
 	rpc.NotificationServiceResumeNotificationTargetProcedure: cluster("update", authz.APIGroup, authz.ResourceNotifications),
 	rpc.NotificationServiceSilenceNotificationsProcedure:     cluster("update", authz.APIGroup, authz.ResourceNotifications),
 	rpc.NotificationServiceRemoveNotificationTargetProcedure: cluster("delete", authz.APIGroup, authz.ResourceNotifications),
+}
+
+// snapshotFiles adds the permission to read a claim's data. A user reaches a host path only through the
+// containers that mount it, so its snapshots also need the permission to run commands in those.
+func (p *planner) snapshotFiles(req *skeinv1.ReadSnapshotRequest) {
+	if !directories.IsPath(req.GetClaim()) {
+		p.in(req.GetNamespace(), req.GetClaim())
+		return
+	}
+	p.claims(req.GetNamespace(), req.GetClaim())
+	p.add(authz.Action("create", "", "pods/exec").In(backend.NamespaceOrDefault(req.GetNamespace()), ""))
 }
 
 const (

@@ -163,6 +163,8 @@ type Config struct {
 	// PackSnapshot writes a tar archive of a path in a snapshot on this node. volume and snapshot are
 	// IDs. An error that is due to the path is a CopyError.
 	PackSnapshot func(ctx context.Context, volume, snapshot, path string, w io.Writer) (notices []string, err error)
+	// ListSnapshot is like PackSnapshot, but lists a directory.
+	ListSnapshot func(ctx context.Context, volume, snapshot, path string) (*skeinv1.SnapshotListing, error)
 	// CloneVolumes implements ProjectCopyPeerService on this node, and may be nil. It passes each stage
 	// and the progress to report, which returns from a stage when all nodes have reached it.
 	CloneVolumes func(ctx context.Context, volumes []*skeinv1.VolumeClone, report func(context.Context, *skeinv1.CloneVolumesResponse) error) (*skeinv1.CloneResult, error)

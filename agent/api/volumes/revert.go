@@ -17,11 +17,24 @@ import (
 
 // PreviewVolumeRevert returns the effects of a revert, and changes nothing.
 func (h *snapshotHandler) PreviewVolumeRevert(ctx context.Context, req *skeinv1.PreviewVolumeRevertRequest) (*skeinv1.VolumeRevertPlan, error) {
-	key, err := h.claimKey(req.GetNamespace(), req.GetClaim())
+	target, err := h.Directories.Find(req.GetNamespace(), req.GetClaim(), req.GetName())
 	if err != nil {
 		return nil, err
 	}
-	return h.requestRevert(ctx, key, storage.RevertRequest{Name: req.GetName(), Preview: true, Discard: req.GetDiscard()})
+	if target.IsDirectory {
+		return target.PlanRevert(ctx, req.GetDiscard())
+	}
+
+	key, err := h.claimKey(req.GetNamespace(), target.Name)
+	if err != nil {
+		return nil, err
+	}
+	plan, err := h.requestRevert(ctx, key, storage.RevertRequest{Name: req.GetName(), Preview: true, Discard: req.GetDiscard()})
+	if err != nil {
+		return nil, err
+	}
+	plan.LeftOutPaths, err = target.PathsBeside(plan.GetClaims())
+	return plan, err
 }
 
 func (h *snapshotHandler) requestRevert(ctx context.Context, claim state.Key, req storage.RevertRequest) (*skeinv1.VolumeRevertPlan, error) {
@@ -44,7 +57,15 @@ func (h *snapshotHandler) RevertVolume(ctx context.Context, req *skeinv1.RevertV
 	if !h.Cfg.Consensus.IsLeader() {
 		return consensus.ErrNotLeader // another node may not have applied the revert that the client follows
 	}
-	key, err := h.claimKey(req.GetNamespace(), req.GetClaim())
+	target, err := h.Directories.Find(req.GetNamespace(), req.GetClaim(), req.GetName())
+	if err != nil {
+		return err
+	}
+	if target.IsDirectory {
+		return target.Revert(ctx, req, stream.Send)
+	}
+
+	key, err := h.claimKey(req.GetNamespace(), target.Name)
 	if err != nil {
 		return err
 	}

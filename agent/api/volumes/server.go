@@ -10,6 +10,7 @@ import (
 	"connectrpc.com/connect/v2"
 
 	"github.com/skein-dev/skein/agent/api/backend"
+	"github.com/skein-dev/skein/agent/api/directories"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 	"github.com/skein-dev/skein/proto/skein/v1/skeinv1connect"
 )
@@ -19,6 +20,8 @@ type Server struct {
 	*backend.Server
 	// ClaimLister must be set before the first request. If it is nil, no cluster backups are listed.
 	ClaimLister ClusterBackupLister
+	// Directories serves the requests for snapshots of directories. It must be set before the first one.
+	Directories *directories.Server
 
 	restoring sync.Map // the runningFill of each claim that is being restored
 	unbound   sync.Map // the set of volume IDs that a running restore may still bind

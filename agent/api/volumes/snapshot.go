@@ -10,6 +10,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/skein-dev/skein/agent/api/backend"
+	"github.com/skein-dev/skein/agent/api/directories"
 	"github.com/skein-dev/skein/agent/object/storage"
 	"github.com/skein-dev/skein/internal/storage/mirrorstate"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
@@ -27,7 +28,15 @@ type snapshotHandler struct {
 
 // TakeVolumeSnapshot takes a snapshot of a claim's group, and reports progress until it is durable.
 func (h *snapshotHandler) TakeVolumeSnapshot(ctx context.Context, req *skeinv1.TakeVolumeSnapshotRequest, stream skeinv1connect.VolumeSnapshotServiceTakeVolumeSnapshotServerStream) error {
-	key, err := h.claimKey(req.GetNamespace(), req.GetClaim())
+	target, err := h.Directories.Find(req.GetNamespace(), req.GetClaim(), "")
+	if err != nil {
+		return err
+	}
+	if target.IsDirectory {
+		return target.Take(ctx, req, stream.Send)
+	}
+
+	key, err := h.claimKey(req.GetNamespace(), target.Name)
 	if err != nil {
 		return err
 	}
@@ -73,9 +82,13 @@ func (h *snapshotHandler) TakeVolumeSnapshot(ctx context.Context, req *skeinv1.T
 		return stream.Send(&skeinv1.TakeVolumeSnapshotResponse{Progress: last})
 	}
 
+	paths, err := target.PathsBeside(plan.Claims)
+	if err != nil {
+		return err
+	}
 	return stream.Send(&skeinv1.TakeVolumeSnapshotResponse{
 		Progress: &skeinv1.AwaitResponse{Done: true}, Name: plan.Name, Claims: plan.Claims,
-		Warnings: append(h.leftOutWarnings(key.Namespace, plan), h.singleNodeWarnings(key.Namespace, plan)...),
+		Warnings: append(h.leftOutWarnings(key.Namespace, plan.LeftOut, paths), h.singleNodeWarnings(key.Namespace, plan)...),
 	})
 }
 
@@ -123,16 +136,25 @@ func (h *snapshotHandler) awaitsMirror(namespace string, plan storage.SnapshotPl
 	})
 }
 
-// leftOutWarnings names the claims that the same Pods use, but that the snapshot does not cover.
-func (h *snapshotHandler) leftOutWarnings(namespace string, plan storage.SnapshotPlan) (warnings []string) {
-	for _, claim := range plan.LeftOut {
+// leftOutWarnings names the claims and the host paths that the same Pods use, but that the snapshot does not cover.
+func (h *snapshotHandler) leftOutWarnings(namespace string, claims, paths []string) (warnings []string) {
+	for _, claim := range claims {
 		text := "the snapshot leaves out persistentvolumeclaim/" + claim + ", which the same Pods use, because it is "
-		if v := h.VolumeOf(namespace, claim); v != nil && storage.IsManaged(v) {
-			text += "a directory; " + convertHint(claim)
-		} else {
+		switch v := h.VolumeOf(namespace, claim); {
+		case v == nil || !storage.IsManaged(v):
 			text += "not mirrored"
+		case h.Directories.Enabled():
+			text = directories.LeftOutWarning(namespace, claim, "is a directory")
+		default:
+			text += "a directory; " + convertHint(claim)
 		}
 		warnings = append(warnings, text)
+	}
+
+	if h.Directories.Enabled() {
+		for _, path := range paths {
+			warnings = append(warnings, directories.LeftOutWarning(namespace, path, "is a host path"))
+		}
 	}
 	return warnings
 }
@@ -154,7 +176,15 @@ func (h *snapshotHandler) singleNodeWarnings(namespace string, plan storage.Snap
 
 // DeleteVolumeSnapshot deletes a snapshot from all its volumes.
 func (h *snapshotHandler) DeleteVolumeSnapshot(ctx context.Context, req *skeinv1.DeleteVolumeSnapshotRequest) (*skeinv1.DeleteVolumeSnapshotResponse, error) {
-	key, err := h.claimKey(req.GetNamespace(), req.GetClaim())
+	target, err := h.Directories.Find(req.GetNamespace(), req.GetClaim(), req.GetName())
+	if err != nil {
+		return nil, err
+	}
+	if target.IsDirectory {
+		return target.Delete(ctx)
+	}
+
+	key, err := h.claimKey(req.GetNamespace(), target.Name)
 	if err != nil {
 		return nil, err
 	}
@@ -163,19 +193,6 @@ func (h *snapshotHandler) DeleteVolumeSnapshot(ctx context.Context, req *skeinv1
 		return nil, err
 	}
 	return &skeinv1.DeleteVolumeSnapshotResponse{Claims: claims}, nil
-}
-
-// KeepVolumeSnapshot removes the expiry of a snapshot.
-func (h *snapshotHandler) KeepVolumeSnapshot(ctx context.Context, req *skeinv1.KeepVolumeSnapshotRequest) (*skeinv1.KeepVolumeSnapshotResponse, error) {
-	key, err := h.claimKey(req.GetNamespace(), req.GetClaim())
-	if err != nil {
-		return nil, err
-	}
-	claims, err := h.Cfg.Snapshotter.KeepSnapshot(ctx, key, req.GetName())
-	if err != nil {
-		return nil, err
-	}
-	return &skeinv1.KeepVolumeSnapshotResponse{Claims: claims}, nil
 }
 
 // SkipResyncSnapshot lets a paused resync continue without a snapshot.

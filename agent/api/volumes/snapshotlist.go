@@ -8,6 +8,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/skein-dev/skein/agent/api/backend"
+	"github.com/skein-dev/skein/agent/api/directories"
 	"github.com/skein-dev/skein/agent/auth/authz"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/storage"
@@ -15,38 +16,56 @@ import (
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
-// ListVolumeSnapshots lists the complete snapshots of a claim.
+// ListVolumeSnapshots lists the complete snapshots of a claim or a host path, including those from before its
+// conversion.
 func (h *snapshotHandler) ListVolumeSnapshots(_ context.Context, req *skeinv1.ListVolumeSnapshotsRequest) (*skeinv1.ListVolumeSnapshotsResponse, error) {
-	key, err := h.claimKey(req.GetNamespace(), req.GetClaim())
+	target, err := h.Directories.Find(req.GetNamespace(), req.GetClaim(), "")
 	if err != nil {
 		return nil, err
 	}
+	v := h.VolumeOf(backend.NamespaceOrDefault(req.GetNamespace()), target.Name)
+	snapshots, err := h.allSnapshots(target, v)
+	if err != nil {
+		return nil, err
+	}
+	if target.IsDirectory || len(snapshots) > 0 {
+		return &skeinv1.ListVolumeSnapshotsResponse{Snapshots: snapshots}, nil
+	}
 
-	v := h.VolumeOf(key.Namespace, key.Name)
+	key, err := h.claimKey(req.GetNamespace(), target.Name)
+	if err != nil {
+		return nil, err
+	}
 	switch {
 	case v == nil:
 		return nil, backend.Errorf(connect.CodeFailedPrecondition, backend.ExitFailed, `run "skein volume ls" to see its state`,
 			"persistentvolumeclaim/%s has no volume, and therefore no snapshots", key.Name)
 	case !storage.IsManaged(v):
 		return nil, backend.Errorf(connect.CodeFailedPrecondition, backend.ExitFailed, "",
-			"persistentvolumeclaim/%s has a volume that skein does not manage; only mirrored volumes have snapshots", key.Name)
+			"persistentvolumeclaim/%s has a volume that skein does not manage, and therefore no snapshots", key.Name)
 	case !storage.OwnershipOf(v).Mirrored:
 		return nil, backend.Errorf(connect.CodeFailedPrecondition, backend.ExitFailed, convertHint(key.Name),
 			"persistentvolumeclaim/%s is a directory volume; only mirrored volumes have snapshots", key.Name)
 	}
+	return &skeinv1.ListVolumeSnapshotsResponse{}, nil
+}
 
-	snapshots, err := h.snapshotsOf(v)
-	if err != nil {
-		return nil, err
+// allSnapshots describes the snapshots of both kinds, oldest first. v is the target's volume, or nil.
+func (s *Server) allSnapshots(target *directories.Target, v *corev1.PersistentVolume) ([]*skeinv1.VolumeSnapshotInfo, error) {
+	snapshots := target.Snapshots()
+	if v == nil || !storage.IsManaged(v) || !storage.OwnershipOf(v).Mirrored {
+		return snapshots, nil
 	}
-	return &skeinv1.ListVolumeSnapshotsResponse{Snapshots: snapshots}, nil
+
+	mirrored, err := s.snapshotsOf(v)
+	return append(snapshots, mirrored...), err
 }
 
 // addSnapshots lists the snapshots of the volumes in the namespaces where the caller may do so.
 func (s *Server) addSnapshots(ctx context.Context, volumes []*skeinv1.VolumeInfo) error {
 	action := authz.Action("list", "", backend.ClaimSnapshots)
 	for _, info := range volumes {
-		if info.GetMirror() == nil || !s.Allowed(ctx, action.In(info.GetNamespace(), "")) {
+		if !s.Allowed(ctx, action.In(info.GetNamespace(), "")) {
 			continue
 		}
 		v := s.volumeNamed(info.GetVolume())
@@ -55,12 +74,24 @@ func (s *Server) addSnapshots(ctx context.Context, volumes []*skeinv1.VolumeInfo
 		}
 
 		var err error
-		info.Snapshots, err = s.snapshotsOf(v)
+		if info.GetKeptUntil() != 0 || info.GetReplaced() { // its claim's name may belong to other data
+			info.Snapshots, err = s.snapshotsOf(v)
+		} else {
+			info.Snapshots, err = s.snapshotsOfClaim(info.GetNamespace(), info.GetClaim(), v)
+		}
 		if err != nil {
 			return err
 		}
 	}
 	return nil
+}
+
+func (s *Server) snapshotsOfClaim(namespace, claim string, v *corev1.PersistentVolume) ([]*skeinv1.VolumeSnapshotInfo, error) {
+	target, err := s.Directories.Find(namespace, claim, "")
+	if err != nil {
+		return nil, err
+	}
+	return s.allSnapshots(target, v)
 }
 
 // volumeNamed returns a PersistentVolume, or nil if it does not exist or cannot be decoded.

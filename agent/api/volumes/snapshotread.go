@@ -2,6 +2,7 @@ package volumes
 
 import (
 	"bufio"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -10,11 +11,13 @@ import (
 	"path"
 	"slices"
 	"strings"
+	"unicode/utf8"
 
 	"connectrpc.com/connect/v2"
 	"connectrpc.com/connect/v2/connecthttp"
 
 	"github.com/skein-dev/skein/agent/api/backend"
+	"github.com/skein-dev/skein/agent/api/directories"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/core"
 	"github.com/skein-dev/skein/agent/object/storage"
@@ -33,14 +36,15 @@ type snapshotReadHandler struct {
 // ReadSnapshot streams files from a snapshot. Until it has sent any data, it tries each node that has
 // the snapshot.
 func (h *snapshotReadHandler) ReadSnapshot(ctx context.Context, req *skeinv1.ReadSnapshotRequest, stream skeinv1connect.VolumeSnapshotReadServiceReadSnapshotServerStream) error {
-	if err := checkReadRequest(req); err != nil {
-		return err
-	}
-	found, err := h.findSnapshotToRead(req)
+	target, err := h.targetToRead(req)
 	if err != nil {
 		return err
 	}
-	nodes, err := h.nodesToRead(found)
+	if target.IsDirectory {
+		return target.Read(ctx, pathOf(req), stream.Send)
+	}
+
+	local, nodes, err := h.locateSnapshot(req, target.Name)
 	if err != nil {
 		return err
 	}
@@ -50,7 +54,6 @@ func (h *snapshotReadHandler) ReadSnapshot(ctx context.Context, req *skeinv1.Rea
 		sent = true
 		return stream.Send(&skeinv1.CopyOutResponse{Chunk: chunk})
 	}
-	local := &skeinv1.ReadLocalSnapshotRequest{Volume: found.volume, Snapshot: found.ID, Path: req.GetPath()}
 
 	var notices []string
 	for _, node := range nodes {
@@ -71,8 +74,43 @@ func (h *snapshotReadHandler) ReadSnapshot(ctx context.Context, req *skeinv1.Rea
 	return nil
 }
 
+// A pathRequest names a file in a snapshot.
+type pathRequest interface {
+	GetPath() string
+	GetRawPath() []byte
+}
+
+func pathOf(req pathRequest) string { return cmp.Or(string(req.GetRawPath()), req.GetPath()) }
+
+func (s *Server) targetToRead(req *skeinv1.ReadSnapshotRequest) (*directories.Target, error) {
+	if err := checkReadRequest(req); err != nil {
+		return nil, err
+	}
+	return s.Directories.Find(req.GetNamespace(), req.GetClaim(), req.GetSnapshot())
+}
+
+// locateSnapshot returns the request for the nodes that have a snapshot of a mirrored claim, and those nodes.
+func (s *Server) locateSnapshot(req *skeinv1.ReadSnapshotRequest, claim string) (*skeinv1.ReadLocalSnapshotRequest, []string, error) {
+	found, err := s.findSnapshotToRead(req, claim)
+	if err != nil {
+		return nil, nil, err
+	}
+	nodes, err := s.nodesToRead(found)
+	if err != nil {
+		return nil, nil, err
+	}
+
+	local := &skeinv1.ReadLocalSnapshotRequest{Volume: found.volume, Snapshot: found.ID, Path: pathOf(req)}
+	if !utf8.ValidString(local.GetPath()) { // a node of 0.7.0 ignores RawPath, so Path must not select the root
+		local.RawPath = req.GetRawPath()
+		local.Path = validText(local.GetPath())
+	}
+	return local, nodes, nil
+}
+
 func checkReadRequest(req *skeinv1.ReadSnapshotRequest) error {
-	relative := path.Clean(strings.TrimLeft(req.GetPath(), "/"))
+	name := pathOf(req)
+	relative := path.Clean(strings.TrimLeft(name, "/"))
 	switch {
 	case req.GetClaim() == "":
 		return backend.BadRequest("no claim specified")
@@ -80,10 +118,10 @@ func checkReadRequest(req *skeinv1.ReadSnapshotRequest) error {
 		return backend.BadRequest("no snapshot specified")
 	case len(relative) > tarcopy.MaxName:
 		return backend.BadRequest("the path is longer than %d bytes", tarcopy.MaxName)
-	case strings.ContainsRune(req.GetPath(), 0):
-		return backend.BadRequest("the path %q contains a NUL character", req.GetPath())
+	case strings.ContainsRune(name, 0):
+		return backend.BadRequest("the path %q contains a NUL character", name)
 	case relative == ".." || strings.HasPrefix(relative, "../"):
-		return backend.BadRequest("the path %q is outside the volume", req.GetPath())
+		return backend.BadRequest("the path %q is outside the volume", name)
 	}
 	return nil
 }
@@ -96,9 +134,8 @@ type snapshotToRead struct {
 	primary string // the volume's node
 }
 
-func (s *Server) findSnapshotToRead(req *skeinv1.ReadSnapshotRequest) (*snapshotToRead, error) {
+func (s *Server) findSnapshotToRead(req *skeinv1.ReadSnapshotRequest, claim string) (*snapshotToRead, error) {
 	namespace := backend.NamespaceOrDefault(req.GetNamespace())
-	claim := req.GetClaim()
 	claimArgs := claim + backend.NamespaceFlag(namespace)
 
 	bound, err := s.claimAndVolume(namespace, claim)
@@ -183,16 +220,20 @@ func isPathRefusal(err error) bool {
 	return connect.CodeOf(err) == connect.CodeNotFound
 }
 
+func (s *Server) snapshotPeer(node string) skeinv1connect.VolumeSnapshotReadPeerServiceClient {
+	const maxListing = 1 << 20
+	httpClient := &http.Client{Transport: s.Cfg.Peers.Transport()}
+	transport := connecthttp.NewTransport(httpClient, "http://"+node, connecthttp.WithReadMaxBytes(max(2*archiveChunk, maxListing)))
+	return skeinv1connect.NewVolumeSnapshotReadPeerServiceClient(connect.NewClient(transport))
+}
+
 // readSnapshotOn makes a node read a snapshot, and passes the archive to send.
 func (s *Server) readSnapshotOn(ctx context.Context, node string, req *skeinv1.ReadLocalSnapshotRequest, send func(chunk []byte) error) (notices []string, err error) {
 	if node == s.Cfg.Name {
 		return s.readLocalSnapshot(ctx, req, send)
 	}
 
-	httpClient := &http.Client{Transport: s.Cfg.Peers.Transport()}
-	transport := connecthttp.NewTransport(httpClient, "http://"+node, connecthttp.WithReadMaxBytes(2*archiveChunk))
-	peer := skeinv1connect.NewVolumeSnapshotReadPeerServiceClient(connect.NewClient(transport))
-	remote, err := peer.ReadLocalSnapshot(ctx, req)
+	remote, err := s.snapshotPeer(node).ReadLocalSnapshot(ctx, req)
 	if err != nil {
 		return nil, s.Unreachable(node, err)
 	}
@@ -231,26 +272,35 @@ func (s *Server) readLocalSnapshot(ctx context.Context, req *skeinv1.ReadLocalSn
 	})
 	out := bufio.NewWriterSize(chunks, archiveChunk)
 
-	notices, err := s.Cfg.PackSnapshot(ctx, req.GetVolume(), req.GetSnapshot(), req.GetPath(), out)
+	notices, err := s.Cfg.PackSnapshot(ctx, req.GetVolume(), req.GetSnapshot(), pathOf(req), out)
 	switch {
 	case sendErr != nil:
 		return nil, sendErr
 	case ctx.Err() != nil:
 		return nil, ctx.Err()
-	case errors.As(err, new(backend.CopyError)):
-		return nil, backend.Errorf(connect.CodeNotFound, backend.ExitFailed,
-			"the path is relative to the volume's root, not to the container's", "in the snapshot, %s", validText(err.Error()))
 	case err != nil:
 		if _, isDamaged := errors.AsType[*damage.Error](err); isDamaged {
 			_ = out.Flush() // the other files are usable, and the damage is the error to report
 		}
-		return nil, readRefusal("", "cannot read the snapshot on node %s: %s", s.Cfg.Name, validText(err.Error()))
+		return nil, s.explainRead(ctx, err)
 	}
 
 	for i, notice := range notices {
 		notices[i] = validText(notice)
 	}
 	return notices, out.Flush()
+}
+
+// explainRead converts the error of a read on this node.
+func (s *Server) explainRead(ctx context.Context, err error) error {
+	switch {
+	case ctx.Err() != nil:
+		return ctx.Err()
+	case errors.As(err, new(backend.CopyError)):
+		return backend.Errorf(connect.CodeNotFound, backend.ExitFailed,
+			"the path is relative to the volume's root, not to the container's", "in the snapshot, %s", validText(err.Error()))
+	}
+	return readRefusal("", "cannot read the snapshot on node %s: %s", s.Cfg.Name, validText(err.Error()))
 }
 
 // validText makes a text with file names fit for a message, whose strings must be valid UTF-8.
