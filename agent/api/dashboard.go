@@ -16,6 +16,6 @@ func (s *Server) newDashboard() http.Handler {
 	s.registerClientServices(server)
 	return dashboard.New(dashboard.Config{
 		Backend: s.Server, RPC: connect.NewClient(connectinprocess.New(server)), Risks: s.Neglect.Risks, UndoTarget: s.UndoTarget,
-		Backups: s.backupLister,
+		Backups: s.backupLister, Directories: s.Directories,
 	})
 }

@@ -11,6 +11,7 @@ import (
 	"connectrpc.com/connect/v2/connecthttp"
 
 	"github.com/skein-dev/skein/agent/api/backend"
+	"github.com/skein-dev/skein/agent/api/dashboard"
 	"github.com/skein-dev/skein/agent/api/dashboard/terminal"
 	"github.com/skein-dev/skein/internal/protocol/websession"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
@@ -31,6 +32,8 @@ func dashboardCall(r *http.Request) call {
 		return call{verb: write}
 	case r.Header.Get("Accept") == "text/event-stream":
 		return call{verb: follow, immediate: true}
+	case r.URL.Path == websession.PathDashboard+dashboard.PathDownload:
+		return call{verb: podAccess} // as for "skein cp"
 	}
 	return call{verb: read, immediate: true}
 }

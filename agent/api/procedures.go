@@ -240,7 +240,7 @@ var procedures = map[string]procedure{
 		p.add(p.action)
 		p.add(authz.Action("update", "", claimData).In(backend.NamespaceOrDefault(req.GetNamespace()), req.GetClaim()))
 	}),
-	rpc.VolumeSnapshotReadServiceReadSnapshotProcedure: byRequest("get", claimData, (*planner).snapshotFiles),
+	rpc.VolumeSnapshotReadServiceReadSnapshotProcedure:      byRequest("get", claimData, (*planner).snapshotFiles),
 	rpc.VolumeSnapshotReadServiceListSnapshotFilesProcedure: byRequest("get", claimData, (*planner).snapshotFiles),
 	rpc.ReleaseFileServiceUploadFilesProcedure: byRequest("update", claimData, func(p *planner, req *skeinv1.UploadFilesRequest) {
 		p.in(req.GetStart().GetNamespace(), req.GetStart().GetClaim())

@@ -116,6 +116,9 @@ func TestRolePermissions(t *testing.T) {
 	calls["ReadSnapshot"] = roleCall{role: backend.RoleEdit, fail: true, call: func(c clients) error {
 		return apitest.FirstError(c.ReadSnapshot(t.Context(), &skeinv1.ReadSnapshotRequest{Claim: missing, Snapshot: missing, Path: "."}))
 	}}
+	calls["ListSnapshotFiles"] = roleCall{role: backend.RoleEdit, fail: true, call: func(c clients) error {
+		return apitest.ErrorOf(c.ListSnapshotFiles(t.Context(), &skeinv1.ReadSnapshotRequest{Claim: missing, Snapshot: missing}))
+	}}
 	calls["RestoreVolume"] = roleCall{role: backend.RoleEdit, fail: true, call: func(c clients) error {
 		stream, err := c.RestoreVolume(t.Context())
 		if err != nil {

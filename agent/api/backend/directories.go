@@ -12,3 +12,17 @@ func DirectoryRevertStep(r *directory.Revert) string {
 	}
 	return "stopping the Pods, and saving the present data"
 }
+
+// DirectoryProblems returns the problems of members that need a report, by name. It returns nil for none.
+func DirectoryProblems(members []directory.Member) (problems map[string]string) {
+	for _, m := range members {
+		if m.Problem == "" || m.Quiet {
+			continue
+		}
+		if problems == nil {
+			problems = map[string]string{}
+		}
+		problems[m.Name] = m.Problem
+	}
+	return problems
+}

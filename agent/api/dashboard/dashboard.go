@@ -20,10 +20,12 @@ import (
 	"io/fs"
 	"net/http"
 	"net/url"
+	"slices"
 
 	"connectrpc.com/connect/v2"
 
 	"github.com/skein-dev/skein/agent/api/backend"
+	"github.com/skein-dev/skein/agent/api/directories"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/inflight"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
@@ -41,8 +43,9 @@ type Config struct {
 	// Risks describes, by namespace, the services that would stay down with their node.
 	Risks func(context.Context) (map[string]*skeinv1.CheckSurvivalResponse, error)
 	// UndoTarget returns the revision to which an undo would return a workload, or nil.
-	UndoTarget func(object.Object) (*object.Revision, error)
-	Backups    BackupLister
+	UndoTarget  func(object.Object) (*object.Revision, error)
+	Backups     BackupLister
+	Directories *directories.Server
 }
 
 type server struct {
@@ -53,6 +56,7 @@ type server struct {
 	explain   skeinv1connect.ExplainServiceClient
 	storage   skeinv1connect.StorageServiceClient
 	placement skeinv1connect.PlacementServiceClient
+	snapshots skeinv1connect.VolumeSnapshotReadServiceClient
 
 	templates *template.Template
 	// build identifies the agent's version and the embedded files. A page from another build
@@ -67,7 +71,8 @@ func New(cfg Config) http.Handler {
 		cluster: skeinv1connect.NewClusterServiceClient(cfg.RPC), inside: skeinv1connect.NewInsideServiceClient(cfg.RPC),
 		rollouts: skeinv1connect.NewRolloutServiceClient(cfg.RPC), explain: skeinv1connect.NewExplainServiceClient(cfg.RPC),
 		storage: skeinv1connect.NewStorageServiceClient(cfg.RPC), placement: skeinv1connect.NewPlacementServiceClient(cfg.RPC),
-		build: buildID(cfg.Backend.Cfg.Versions.GetVersion()),
+		snapshots: skeinv1connect.NewVolumeSnapshotReadServiceClient(cfg.RPC),
+		build:     buildID(cfg.Backend.Cfg.Versions.GetVersion()),
 	}
 	s.templates = template.Must(template.New("").Funcs(templateFuncs(s.now)).ParseFS(files, "templates/*.html"))
 
@@ -75,6 +80,8 @@ func New(cfg Config) http.Handler {
 	mux.Handle("GET /{$}", s.page("overview", s.overviewPage))
 	mux.Handle("GET /project", s.page("project", s.projectPage))
 	mux.Handle("GET /app", s.page("application", s.applicationPage))
+	mux.Handle("GET /snapshot", s.page("snapshot", s.snapshotPage))
+	mux.HandleFunc("GET /"+PathDownload, s.serveDownload)
 	mux.Handle("GET /node", s.page("node", s.nodePage))
 	mux.Handle("GET /failover", s.page("failover", s.failoverPage))
 	mux.Handle("GET /resources", s.page("resources", s.resourcesPage))
@@ -166,7 +173,7 @@ type view struct {
 
 // Selected returns the namespace that the user chose, as opposed to that of the page's object.
 func (v *view) Selected() string {
-	if v.Page == "project" || v.Page == "application" || v.Page == "resource" {
+	if slices.Contains([]string{"project", "application", "resource", "snapshot"}, v.Page) {
 		return ""
 	}
 	return v.Namespace

@@ -10,20 +10,22 @@ import (
 	"github.com/skein-dev/skein/agent/api/backend"
 	"github.com/skein-dev/skein/agent/object/kind"
 	"github.com/skein-dev/skein/agent/object/release"
+	"github.com/skein-dev/skein/internal/project/releaseplan"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
 type projectDetails struct {
 	*project
-	Actions  []action
-	Incident *incident
-	Updates  []*skeinv1.UpdateInfo
-	Undo     string // one that is in progress or has recently failed
-	Trial    string // one that has ended without a release
-	Releases []releaseRow
-	Volumes  *volumeList
-	Backups  *backupList
-	Events   *eventList
+	Actions   []action
+	Incident  *incident
+	Updates   []*skeinv1.UpdateInfo
+	Undo      string // one that is in progress or has recently failed
+	Trial     string // one that has ended without a release
+	Releases  []releaseRow
+	Volumes   *volumeList
+	Snapshots *snapshotList
+	Backups   *backupList
+	Events    *eventList
 }
 
 type releaseRow struct {
@@ -34,6 +36,7 @@ type releaseRow struct {
 	NewImages         []string // those that the release before did not have
 	Activity          string   // empty unless it is running
 	Log               []string // of the service that has failed its trial
+	Unsaved           []string // describes the directories that cannot return to its data
 	Actions           []action
 }
 
@@ -64,6 +67,10 @@ func (s *server) projectPage(ctx context.Context, v *view) (any, error) {
 	usage := s.podUsage(ctx, v)
 	for _, a := range p.Services {
 		a.Usage = usage.sum(a.pods...)
+	}
+	d.Snapshots, err = s.projectSnapshots(ctx, p.Name, d.Volumes)
+	if err != nil {
+		return nil, err
 	}
 	d.Backups, err = s.projectBackups(ctx, p)
 	if err != nil {
@@ -102,7 +109,7 @@ func releaseRows(releases []*skeinv1.ReleaseInfo) []releaseRow {
 		hash := info.GetCommit().GetHash()
 		rows[i] = releaseRow{
 			ReleaseInfo: info, Applied: time.Unix(info.GetAt(), 0), DataKept: unixTime(info.GetDataUntil()).UTC(), ShortHash: hash[:min(len(hash), 8)],
-			Tone: outcomeTones[release.Outcome(info.GetOutcome())],
+			Tone: outcomeTones[release.Outcome(info.GetOutcome())], Unsaved: releaseplan.DirectoryWarnings(info.GetDirectoryProblems()),
 		}
 
 		var images []string

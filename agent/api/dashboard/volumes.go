@@ -19,7 +19,7 @@ const volumeMaxAge = 10 * time.Second
 
 type volumeList struct {
 	Volumes   []volume
-	Snapshots []volumeSnapshot // of all Volumes; empty unless the caller may list them
+	Snapshots snapshotList // of all Volumes; empty unless the caller may list them
 	Notices   []string
 }
 
@@ -32,13 +32,6 @@ type volume struct {
 type volumeReplica struct {
 	Node, Problem string
 	At            time.Time // zero if the replica is incomplete
-}
-
-type volumeSnapshot struct {
-	*skeinv1.VolumeSnapshotInfo
-	Claim string
-	Taken time.Time
-	Until time.Time // zero if it does not expire
 }
 
 func unixTime(seconds int64) time.Time {
@@ -94,9 +87,7 @@ func (s *server) volumes(ctx context.Context, v *view, namespace string, claims 
 			}
 			out.Volumes = append(out.Volumes, vol)
 			for _, snapshot := range info.GetSnapshots() {
-				out.Snapshots = append(out.Snapshots, volumeSnapshot{
-					VolumeSnapshotInfo: snapshot, Claim: info.GetClaim(), Taken: unixTime(snapshot.GetAt()), Until: unixTime(snapshot.GetExpires()).UTC(),
-				})
+				out.Snapshots.Items = append(out.Snapshots.Items, s.snapshotRow(ctx, namespace, info.GetClaim(), info.GetClaim(), snapshot))
 			}
 		}
 		return out

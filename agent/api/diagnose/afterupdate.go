@@ -2,6 +2,7 @@ package diagnose
 
 import (
 	"fmt"
+	"path"
 	"slices"
 	"strconv"
 	"strings"
@@ -10,6 +11,7 @@ import (
 	"github.com/skein-dev/skein/agent/leader/releases/history"
 	"github.com/skein-dev/skein/agent/leader/releases/observe"
 	"github.com/skein-dev/skein/agent/object"
+	"github.com/skein-dev/skein/agent/object/directory"
 	"github.com/skein-dev/skein/agent/object/release"
 	"github.com/skein-dev/skein/agent/object/storage"
 	"github.com/skein-dev/skein/agent/observe/updatestatus"
@@ -137,7 +139,8 @@ func (dg *Diagnoser) undoTo(h *release.History, number int64) (command, effect s
 	for _, claim := range data.In(storage.ClaimSaved) {
 		saved = append(saved, claim.Claim)
 	}
-	setsAside := "sets aside everything written to " + listNames(saved) + " since then"
+	saved = append(saved, dg.savedDirectories(h.Namespace, data)...)
+	setsAside := "sets aside everything written to " + updatestatus.Printable(listNames(saved)) + " since then"
 	effect = "returns to the earlier code and data, and " + setsAside
 	if len(kept) > 0 {
 		effect = "returns to the earlier code and " + setsAside + ", but cannot return " + updatestatus.Printable(listNames(kept))
@@ -159,9 +162,14 @@ func (dg *Diagnoser) unsavedData(namespace string, data *release.Data) (names []
 	}
 
 	mounts := object.MountsOf(store, workloads...)
-	names = mounts.WritableHostPaths()
+	saved := dg.savedDirectories(namespace, data)
+	names = slices.DeleteFunc(mounts.WritableHostPaths(), func(name string) bool { return slices.Contains(saved, path.Clean(name)) })
 	for _, claim := range mounts.WritableClaims() {
 		if entry := data.Claim(claim); entry != nil && entry.State == storage.ClaimSaved {
+			continue
+		}
+		wasUnused := slices.ContainsFunc(dg.directorySnapshot(namespace, data).Named(claim), func(m directory.Member) bool { return m.Quiet })
+		if wasUnused || slices.Contains(saved, claim) {
 			continue
 		}
 		names = append(names, claim)
@@ -170,4 +178,22 @@ func (dg *Diagnoser) unsavedData(namespace string, data *release.Data) (names []
 		}
 	}
 	return names, hasDirectory
+}
+
+// directorySnapshot returns the snapshot of the directories in a release's data. Both may be nil.
+func (dg *Diagnoser) directorySnapshot(namespace string, data *release.Data) *directory.Snapshot {
+	if !data.DirectoriesAre(storage.ClaimSaved) {
+		return nil
+	}
+	return object.DirectorySnapshot(dg.Cfg.Consensus.Store(), namespace, data.Directories.Snapshot)
+}
+
+// savedDirectories returns the directories that can return to a release's data, which may be nil.
+func (dg *Diagnoser) savedDirectories(namespace string, data *release.Data) (names []string) {
+	for _, m := range dg.directorySnapshot(namespace, data).Saved() {
+		if !m.Shared && !slices.Contains(names, m.Name) {
+			names = append(names, m.Name)
+		}
+	}
+	return names
 }

@@ -126,6 +126,9 @@ func (dg *Diagnoser) addReleases(ctx context.Context, o *Overview, histories []*
 				h.Label(head.Number), h.Subject(), unfinishedAdvice(h)))
 		}
 	}
+	if err := dg.addDirectories(ctx, o); err != nil {
+		return err
+	}
 	return dg.addUpdates(ctx, o)
 }
 

@@ -45,7 +45,9 @@ func (t *Target) usage() (*usage, error) {
 	if t.placed != nil {
 		projectDirectory = t.placed.Spec.Directory
 	}
-	isSystem := func(name string) bool { return directory.IsHostPath(name) && hostpaths.IsSystem(name, projectDirectory) }
+	isSystem := func(name string) bool {
+		return directory.IsHostPath(name) && hostpaths.IsSystem(name, projectDirectory)
+	}
 
 	u := &usage{}
 	for _, obj := range objects {

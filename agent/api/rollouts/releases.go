@@ -66,6 +66,11 @@ func (r *handler) ListReleases(ctx context.Context, req *skeinv1.ListReleasesReq
 		return nil, err
 	}
 
+	directories, err := object.DirectoriesOf(store, h.Namespace)
+	if err != nil {
+		return nil, err
+	}
+
 	findSnapshot := object.SnapshotFinder(store, h.Namespace)
 	for _, rel := range slices.Backward(h.Releases) {
 		info := &skeinv1.ReleaseInfo{
@@ -83,6 +88,7 @@ func (r *handler) ListReleases(ctx context.Context, req *skeinv1.ListReleasesReq
 			info.DataUntil = until.Unix()
 			info.DataKeptAs = string(keptAs(findSnapshot(rel.Data)))
 		}
+		addDirectories(info, directories, rel.Data)
 		out.Releases = append(out.Releases, info)
 	}
 	return out, nil

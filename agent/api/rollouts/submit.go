@@ -8,6 +8,7 @@ import (
 	"github.com/skein-dev/skein/agent/auth/authz"
 	"github.com/skein-dev/skein/agent/leader/releases"
 	"github.com/skein-dev/skein/agent/leader/releases/write"
+	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/consensus/state"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
@@ -68,6 +69,9 @@ func (r *handler) SubmitRelease(ctx context.Context, req *skeinv1.SubmitReleaseR
 
 	resp.Applied = backend.Applied(checked.Results)
 	resp.Warnings = checked.Warnings
+	if s, err := object.DirectoriesOf(r.Cfg.Consensus.Store(), namespace); err == nil { // the release is stored, and status reports the error
+		resp.DirectoryProblems = backend.DirectoryProblems(s.Unsaved)
+	}
 	return resp, nil
 }
 

@@ -66,7 +66,7 @@ func TestHintsOfAFailoverKeepTheNewerData(t *testing.T) {
 	l.skein("volume", "restore", "data", file, "-n", "shop", "--replace")
 	expect("newer")
 
-	paste("volume mirror data", "volume", "snapshot", "data", "-n", "shop")
+	l.skein("volume", "mirror", "data", "-n", "shop")
 	l.skein("volume", "mirror", "data", "--off", "--no-wait", "-n", "shop")
 	l.skein("volume", "mirror", "--all", "-n", "shop")
 	l.await(recoveryTimeout, "a snapshot", func() string { return l.try("volume", "snapshot", "data", "-n", "shop").failure() })

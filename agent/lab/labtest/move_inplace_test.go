@@ -93,7 +93,7 @@ func TestMoveInPlaceAndMirror(t *testing.T) {
 
 	s.expect(4, "VERSION=bad skein apply --trial")
 	notes.verify("a bad trial")
-	s.expect(0, "VERSION=2 skein apply --trial", "skein volume mirror /srv/stacks/notes/data -n notes")
+	s.expect(0, "VERSION=2 skein apply --trial")
 	notes.verify("a good trial")
 	s.sh("echo VERSION=2 | tee notes/.env >/tmp/ci/notes/.env")
 	runs := s.sh("cat notes/work/runs")

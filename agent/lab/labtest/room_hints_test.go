@@ -118,7 +118,7 @@ func TestHintsOfARestoreWithoutRoomWork(t *testing.T) {
 func TestHintsOfConversionsWork(t *testing.T) {
 	c := startCheckoutLab(t, 1).newCheckout(shopOnDirectory)
 	c.sh("skein volume mirror --default; skein apply; " + writeOrders)
-	const snapshots = "skein cp -n shop data@none:. files"
+	const skipSnapshot = "skein volume snapshot data -n shop --skip-for-resync" // only for a mirrored volume
 
 	for _, request := range []struct {
 		command string
@@ -129,11 +129,11 @@ func TestHintsOfConversionsWork(t *testing.T) {
 		{"skein annotate pvc/data -n shop skein.dev/mirrored=false", 0},
 	} {
 		c.paste(c.sh("sed -i 's/mirrored: false/mirrored: true/' compose.yaml; skein apply"), "volume mirror")
-		c.exits(1, snapshots, `has no snapshot "none"`)
+		c.exits(1, skipSnapshot, "are in sync")
 		c.awaitOrders()
 
 		c.paste(c.exits(request.code, request.command), "--off")
-		c.exits(1, snapshots, "is a directory volume")
+		c.exits(1, skipSnapshot, "is a directory")
 		c.awaitOrders()
 	}
 }

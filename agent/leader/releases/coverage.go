@@ -61,7 +61,7 @@ func (c *Controller) coverageOf(ctx context.Context, namespace string, project p
 		anticipateClaims(out, hostNetworkService(project))
 	}
 	addChecks(out, project)
-	return out, nil
+	return out, c.coverDirectories(namespace, project, out)
 }
 
 // anticipateClaims corrects the coverage of a project whose new claims will have data by its next update.

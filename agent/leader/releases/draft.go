@@ -27,18 +27,20 @@ const maxEdges = 2000
 // A draft is an apply that has been planned, but not stored.
 type draft struct {
 	plan.Input
-	run        *release.Run
-	services   []release.Service
-	isRelease  bool
-	trial      *release.Trial // nil for an ordinary release
-	unisolated bool           // as requested
+	run              *release.Run
+	services         []release.Service
+	isRelease        bool
+	trial            *release.Trial   // nil for an ordinary release
+	unisolated       bool             // as requested
+	allowsNoSnapshot bool             // likewise
+	previous         *release.Release // may be nil
 	// These fields change the objects that only record the inputs of an apply.
 	recordWrites, recordDeletes []release.Change
 }
 
 // draftApply compares a request with the live project.
 func (c *Controller) draftApply(h *history.Copy, req checkedRequest) (_ *draft, err error) {
-	d := &draft{services: req.services, unisolated: req.GetTrial().GetUnisolated()}
+	d := &draft{services: req.services, unisolated: req.GetTrial().GetUnisolated(), allowsNoSnapshot: req.GetAllowNoSnapshot(), previous: h.Head()}
 	d.Input, err = c.live.Input(h.Namespace)
 	if err != nil {
 		return nil, err
@@ -272,7 +274,7 @@ func (c *Controller) describe(namespace string, d *draft) (*skeinv1.ReleasePlan,
 			out.UnsavedClaims = append(out.UnsavedClaims, claim)
 		}
 	}
-	return out, nil
+	return out, c.describeDirectories(namespace, d, out)
 }
 
 // CheckScope refuses the objects that cannot be part of the project in a namespace.

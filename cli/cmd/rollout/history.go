@@ -3,6 +3,7 @@ package rollout
 import (
 	"cmp"
 	"fmt"
+	"maps"
 	"slices"
 	"strconv"
 	"strings"
@@ -128,10 +129,15 @@ func dataCell(s *cmdutil.Session, r *skeinv1.ReleaseInfo) string {
 	if r.GetDataUntil() == 0 {
 		return none
 	}
-	if r.GetDataKeptAs() == keptByUser {
-		return "kept"
+
+	kept := "kept"
+	if len(r.GetDirectoryProblems()) > 0 {
+		kept = "partly kept"
 	}
-	return "kept for " + textutil.Age(max(0, time.Unix(r.GetDataUntil(), 0).Sub(s.Now())))
+	if r.GetDataKeptAs() == keptByUser {
+		return kept
+	}
+	return kept + " for " + textutil.Age(max(0, time.Unix(r.GetDataUntil(), 0).Sub(s.Now())))
 }
 
 // changedImages lists the images that a release has added to those of previous, which may be nil.
@@ -187,6 +193,12 @@ func describeRelease(s *cmdutil.Session, r *skeinv1.ReleaseInfo) {
 	} else if r.GetDataUntil() > 0 {
 		line("Data", "kept until "+formatTime(r.GetDataUntil()))
 		line("Kept as", r.GetDataKeptAs())
+	}
+	for _, name := range r.GetSavedDirectories() {
+		line("Saved", releaseplan.Quote(name))
+	}
+	for _, name := range slices.Sorted(maps.Keys(r.GetDirectoryProblems())) {
+		line("Unsaved", releaseplan.DirectoryName(name)+", because "+r.GetDirectoryProblems()[name])
 	}
 	for _, image := range r.GetImages() {
 		line("Image", strings.TrimSpace(image.GetService()+" "+image.GetReference()+" "+image.GetDigest()))

@@ -93,7 +93,9 @@ func misplacedName(c *cli.Context) (claim, name string) {
 
 	claim, name, joined := strings.Cut(first, "@")
 	if target.IsPath(first) { // its name may contain "@"
-		claim, name, joined = first, "", false
+		claim = first
+		name = ""
+		joined = false
 	}
 	switch {
 	case c.NArg() == 1:

@@ -2,6 +2,7 @@ package project
 
 import (
 	"context"
+	"maps"
 	"slices"
 
 	"github.com/skein-dev/skein/cli/compose"
@@ -25,6 +26,14 @@ func coverageWarnings(project *compose.Manifest, coverage *skeinv1.UpdateCoverag
 	return releaseplan.CoverageWarnings(project.Project, coverage)
 }
 
+// directoryWarnings describes the directories that an undo cannot return. resp may be nil.
+func directoryWarnings(resp *skeinv1.SubmitReleaseResponse) []cmdutil.StandingWarning {
+	problems := map[string]string{}
+	maps.Copy(problems, resp.GetCoverage().GetDirectoryProblems())
+	maps.Copy(problems, resp.GetDirectoryProblems())
+	return cmdutil.Standing(releaseplan.DirectoryWarnings(problems))
+}
+
 // warnAboutCoverage prints the data that a failed update would not return. coverage may be nil.
 func (r *release) warnAboutCoverage(project *compose.Manifest, coverage *skeinv1.UpdateCoverage) {
 	warnings := coverageWarnings(project, coverage)
@@ -40,6 +49,9 @@ func (r *release) warnAboutCoverage(project *compose.Manifest, coverage *skeinv1
 // warnAboutNewClaims completes warnAboutCoverage once the new claims have their volumes.
 func (r *release) warnAboutNewClaims(ctx context.Context, coverage *skeinv1.UpdateCoverage) {
 	if len(coverage.GetNewClaims()) == 0 || !coverage.GetTrial() {
+		return
+	}
+	if coverage.GetDirectorySnapshots() && !coverage.GetUnisolated() { // their kind does not matter
 		return
 	}
 

@@ -94,6 +94,7 @@ func describeRelease(ctx context.Context, opt *options.Options, cluster *client.
 		return err
 	}
 
+	opt.Session.WarnIfNew(directoryWarnings(resp)...)
 	if usesTrials(opt, m.Project) {
 		opt.Session.Warn(coverageWarnings(m.Project, resp.GetCoverage()))
 	}

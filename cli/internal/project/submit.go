@@ -63,6 +63,7 @@ func (r *release) submit(ctx context.Context, m *manifest.Manifest, request *ske
 		noteNoTrial(r.opt, resp.GetPlan())
 	}
 	releasewatch.NoteUnsavedData(r.Stderr, resp.GetPlan())
+	r.WarnIfNew(directoryWarnings(resp)...)
 	r.warnAboutCoverage(m.Project, resp.GetCoverage())
 	defer r.warnAboutNewClaims(ctx, resp.GetCoverage())
 

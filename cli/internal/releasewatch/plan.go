@@ -3,6 +3,8 @@ package releasewatch
 import (
 	"fmt"
 	"io"
+	"path"
+	"slices"
 	"strings"
 
 	"github.com/skein-dev/skein/cli/internal/textutil"
@@ -34,12 +36,27 @@ func PrintImages(w io.Writer, plan *skeinv1.ReleasePlan) {
 	}
 }
 
-// NoteUnsavedData prints a note if a plan, which may be nil, changes an image while an undo could not
-// return all of the project's data. A rehearsal has a warning of its own.
+// NoteUnsavedData prints a note if a plan, which may be nil, changes an image or runs a trial, while an undo
+// could not return all of the project's data. It omits what apply reports once in a warning.
 func NoteUnsavedData(w io.Writer, plan *skeinv1.ReleasePlan) {
-	hasUnsaved := len(plan.GetUnsavedClaims())+len(plan.GetForeignData()) > 0
-	if !hasUnsaved || len(plan.GetRehearsed()) > 0 || len(plan.GetImages()) == 0 {
+	savesDirectories := len(plan.GetSavedDirectories())+len(plan.GetDirectoryProblems()) > 0
+	if len(plan.GetRehearsed()) > 0 {
+		if savesDirectories && len(plan.GetSavedDirectories()) == 0 {
+			printDataNote(w, "the changes of the trial's second run", plan)
+		}
 		return
 	}
-	fmt.Fprintf(w, "note: a new image's changes to the data %s\n", textutil.Sanitize(strings.Join(releaseplan.DescribeData(plan), ", ")))
+
+	hasUnsaved := len(plan.GetUnsavedClaims())+len(plan.GetForeignData()) > 0
+	if savesDirectories {
+		isClaim := func(name string) bool { return !path.IsAbs(name) }
+		hasUnsaved = slices.ContainsFunc(plan.GetForeignData(), isClaim)
+	}
+	if hasUnsaved && len(plan.GetImages()) > 0 {
+		printDataNote(w, "a new image's changes to the data", plan)
+	}
+}
+
+func printDataNote(w io.Writer, subject string, plan *skeinv1.ReleasePlan) {
+	fmt.Fprintf(w, "note: %s %s\n", subject, textutil.Sanitize(strings.Join(releaseplan.DescribeData(plan), ", ")))
 }

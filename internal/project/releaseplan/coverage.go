@@ -28,13 +28,19 @@ func Coverage(c *skeinv1.UpdateCoverage) (lines Lines) {
 
 func describeProtection(c *skeinv1.UpdateCoverage) string {
 	if !c.GetTrial() {
-		return "only the code; no data is reverted, inside or outside the project"
+		clauses := []string{"only the code; no data is reverted, inside or outside the project"}
+		return strings.Join(addClause(clauses, "an undo can return %s from a snapshot", c.GetSavedDirectories()), "; ")
 	}
 
 	var clauses []string
 	clauses = addClause(clauses, "%s with a snapshot", c.GetSavedClaims())
+	clauses = addClause(clauses, "%s during a rehearsal, and with a snapshot for an undo", c.GetSavedDirectories())
 	clauses = addClause(clauses, "%s during a rehearsal only", withoutSnapshots(c))
-	clauses = addClause(clauses, "%s (new) with a snapshot if mirrored", c.GetNewClaims())
+	if c.GetDirectorySnapshots() {
+		clauses = addClause(clauses, "%s (new) with a snapshot", c.GetNewClaims())
+	} else {
+		clauses = addClause(clauses, "%s (new) with a snapshot if mirrored", c.GetNewClaims())
+	}
 	if c.GetUnisolated() {
 		clauses = append(clauses, "no data outside the project")
 	}
@@ -71,6 +77,10 @@ func CoverageClass(c *skeinv1.UpdateCoverage) string {
 		protects = "only the code, and no data inside or outside the project"
 	case c.GetUnisolated():
 		protects = "the volumes with a snapshot, but no data outside the project"
+	case len(c.GetSavedDirectories()) > 0 && len(c.GetDirectoryProblems()) > 0:
+		protects = "the data with a snapshot, but some directories during a rehearsal only"
+	case len(c.GetSavedDirectories()) > 0:
+		protects = "the data with a snapshot"
 	case hasSnapshots && hasOthers:
 		protects = "the mirrored volumes with a snapshot, and the directories during a rehearsal only"
 	case hasOthers:
@@ -90,6 +100,7 @@ func CoverageClass(c *skeinv1.UpdateCoverage) string {
 }
 
 // CoverageWarnings describes the data of a project that a failed update would not return. c may be nil.
+// It omits c.DirectoryProblems, which concern every release; see DirectoryWarnings.
 func CoverageWarnings(project string, c *skeinv1.UpdateCoverage) []string {
 	return coverageWarnings(project, c, false)
 }
@@ -104,18 +115,18 @@ func coverageWarnings(project string, c *skeinv1.UpdateCoverage, inPlace bool) (
 		return []string{"updates will be reported but not installed: " + c.GetRefusal()}
 	}
 
-	unsaved := withoutSnapshots(c)
-	hasData := len(unsaved)+len(c.GetSavedClaims())+len(c.GetNewClaims()) > 0
+	directories := slices.Concat(c.GetHostPaths(), c.GetDirectoryClaims())
+	hasData := len(directories)+len(c.GetSavedClaims())+len(c.GetNewClaims()) > 0
 	switch {
 	case c.GetUnisolated() && !c.GetTrial() && hasData:
 		obstacle := "the host's network"
-		if len(unsaved) > 0 {
-			obstacle = "storage without snapshots (" + shortList(unsaved) + ")"
+		if len(directories) > 0 {
+			obstacle = "storage that is not mirrored (" + shortList(directories) + ")"
 		}
 		warnings = append(warnings, `with "isolate: false" and `+obstacle+", an update is an ordinary release that reverts no data, so "+MigratedData)
 	case c.GetUnisolated() && c.GetTrial():
 		warnings = append(warnings, `with "isolate: false", a failed update reverts the volumes but nothing outside the project, so `+MigratedData)
-	case c.GetTrial():
+	case c.GetTrial() && !c.GetDirectorySnapshots():
 		warnings = noWayBack(project, c, inPlace)
 	}
 
@@ -125,6 +136,7 @@ func coverageWarnings(project string, c *skeinv1.UpdateCoverage, inPlace bool) (
 	return warnings
 }
 
+// noWayBack describes the directories in a cluster that takes no snapshots of them, as during an upgrade.
 func noWayBack(project string, c *skeinv1.UpdateCoverage, inPlace bool) (warnings []string) {
 	const risk = "an update is rehearsed first, but once its second run starts there is no way back for "
 	switch paths := c.GetHostPaths(); {
@@ -156,7 +168,8 @@ func NeighborWarning(project string, c *skeinv1.UpdateCoverage) string {
 }
 
 func withoutSnapshots(c *skeinv1.UpdateCoverage) []string {
-	return slices.Concat(c.GetHostPaths(), c.GetDirectoryClaims())
+	isSaved := func(name string) bool { return slices.Contains(c.GetSavedDirectories(), name) }
+	return slices.DeleteFunc(slices.Concat(c.GetHostPaths(), c.GetDirectoryClaims()), isSaved)
 }
 
 func addClause(clauses []string, format string, names []string) []string {

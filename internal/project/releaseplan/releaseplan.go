@@ -3,6 +3,8 @@
 package releaseplan
 
 import (
+	"path"
+	"slices"
 	"strings"
 
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
@@ -39,11 +41,29 @@ func Release(plan *skeinv1.ReleasePlan) (lines Lines) {
 	if plan.GetTrial() {
 		lines.add("Trial", []string{"all services stop, and requests wait until the new version has passed or has been undone"}, "")
 	}
-	lines.add("Overlay", plan.GetRehearsed(), " (protected during the rehearsal; there is no way back once the second run starts)")
+	protected, unsaved := splitRehearsed(plan)
+	lines.add("Overlay", protected, " (protected during the rehearsal)")
+	lines.add("Overlay", unsaved, " (protected during the rehearsal; there is no way back once the second run starts)")
 	if plan.GetUnisolated() {
 		lines.add("Risk", []string{describeUnisolated(plan)}, "")
 	}
 	return lines
+}
+
+// splitRehearsed divides the storage on a trial's overlay by whether it has earlier data that no snapshot saves.
+func splitRehearsed(plan *skeinv1.ReleasePlan) (protected, unsaved []string) {
+	if len(plan.GetSavedDirectories()) == 0 {
+		return nil, plan.GetRehearsed()
+	}
+
+	for _, name := range plan.GetRehearsed() {
+		if slices.Contains(plan.GetForeignData(), name) || slices.Contains(plan.GetUnsavedClaims(), name) {
+			unsaved = append(unsaved, name)
+		} else {
+			protected = append(protected, name)
+		}
+	}
+	return protected, unsaved
 }
 
 func describeUnisolated(plan *skeinv1.ReleasePlan) string {
@@ -56,20 +76,48 @@ func describeUnisolated(plan *skeinv1.ReleasePlan) string {
 // DescribeData returns the clauses that state whether an undo can return the data of a release.
 func DescribeData(plan *skeinv1.ReleasePlan) []string {
 	unsaved := strings.Join(plan.GetUnsavedClaims(), ", ")
-	saved := strings.Join(plan.GetSavedClaims(), ", ")
-	foreign := strings.Join(plan.GetForeignData(), ", ")
+	saved := strings.Join(slices.Concat(plan.GetSavedClaims(), plan.GetSavedDirectories()), ", ")
+	foreign := withReasons(plan.GetForeignData(), plan.GetDirectoryProblems())
+	savesDirectories := len(plan.GetSavedDirectories())+len(plan.GetDirectoryProblems()) > 0
 
 	switch {
+	case unsaved != "" && savesDirectories:
+		return []string{"cannot be undone, because there is no snapshot of " + withReasons(plan.GetUnsavedClaims(), plan.GetDirectoryProblems())}
 	case unsaved != "":
 		return []string{"cannot be undone, because only mirrored volumes have snapshots (not mirrored: " + unsaved + ")"}
 	case saved != "" && foreign != "":
 		return []string{"can be undone from a snapshot of " + saved, "but not in " + foreign}
 	case saved != "":
 		return []string{"can be undone from a snapshot of " + saved}
+	case foreign != "" && savesDirectories:
+		return []string{"cannot be undone, because there is no snapshot of " + foreign}
 	case foreign != "":
 		return []string{"cannot be undone, because skein does not manage " + foreign}
 	}
 	return nil
+}
+
+// withReasons lists claims and host paths. Those with the same problem share one mention of it.
+func withReasons(names []string, problems map[string]string) string {
+	var reasons []string
+	byReason := map[string][]string{}
+	for _, name := range names {
+		reason := problems[path.Clean(name)]
+		if byReason[reason] == nil {
+			reasons = append(reasons, reason)
+		}
+		byReason[reason] = append(byReason[reason], Quote(name))
+	}
+
+	var groups []string
+	for _, reason := range reasons {
+		group := strings.Join(byReason[reason], ", ")
+		if reason != "" {
+			group += " (" + reason + ")"
+		}
+		groups = append(groups, group)
+	}
+	return strings.Join(groups, "; ")
 }
 
 // ImageChanges describes each change once, with the services that make it.

@@ -25,8 +25,8 @@ func (p *planner) checkSnapshot() {
 		return
 	}
 	p.HaltFor(&release.Problem{
-		Cause: release.CauseInterrupted, Message: Clip(p.seen.SnapshotFailure) + "; the release has changed nothing",
-		Hint: `"skein status" shows the state of the volumes; to release without a way back to the present data, add --allow-no-snapshot`,
+		Cause: release.CauseInterrupted, Message: Clip(p.seen.SnapshotFailure) + "; the release has changed nothing", NoSnapshot: true,
+		Hint: `"skein status" shows the state of the data; to release without a way back to the present data, add --allow-no-snapshot`,
 	})
 }
 
