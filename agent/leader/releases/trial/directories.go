@@ -68,7 +68,9 @@ func (p *planner) hasDirectories() bool {
 }
 
 func (p *planner) abortWithoutSnapshot(problem string) {
+	isUnchanged := p.t.In(release.TrialPreparing)
 	p.abort(directoryFailure + ": " + problem)
+	p.t.Problem.NoSnapshot = isUnchanged
 	p.t.Problem.Hint = `"skein status" shows the state of the nodes; "skein apply --allow-no-snapshot" releases without this snapshot`
 }
 

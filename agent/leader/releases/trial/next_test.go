@@ -49,6 +49,7 @@ func describe(before, h *release.History, a Actions) string {
 	add(t.Overlaid != old.Overlaid, "overlaid ", t.Overlaid)
 	add(t.Resuming != old.Resuming, "resuming ", t.Resuming)
 	add(t.Problem.Recurs(), "recurs")
+	add(t.Problem != nil && t.Problem.NoSnapshot, "ask")
 	add(h.Run.Active() && !before.Run.Active(), "run again")
 	add(t.Stuck != old.Stuck && t.Stuck != "", "stuck")
 	add(len(t.Up) > len(old.Up), "up ", t.Up)
@@ -146,7 +147,7 @@ func TestNext(t *testing.T) {
 			{results{Pull: {At: time.Hour}, Examine: problem}, []given{late}, "wait [examine]"},
 			{results{Pull: {}, Examine: {}}, nil, "to holding"},
 			{results{Pull: {}}, []given{withDirectory}, "do " + string(ReadDirectories)},
-			{results{Pull: {}, ReadDirectories: problem}, []given{withDirectory}, abortOpen},
+			{results{Pull: {}, ReadDirectories: problem}, []given{withDirectory}, "aborted, remove release, ask, open"},
 			{results{Pull: {}, ReadDirectories: {At: time.Hour}, Examine: problem}, []given{withDirectory, late}, "wait [examine]"},
 		},
 		release.TrialHolding: {
