@@ -79,7 +79,7 @@ func run(ctx context.Context) error {
 	runs := flag.Int("n", 20, "number of runs for figures measured on a cluster, at least 1")
 	port := flag.Int("port", 7395, "host port for the lab's API")
 	machines := flag.Int("machines", 1000, "number of simulated agents, 1 to 60000")
-	backupMB := flag.Int("backup-mb", 2000, "size of the larger database in chapters backup-database and releases, at least 10; backup-files has 100 small files for each MB")
+	backupMB := flag.Int("backup-mb", 2000, "size of the larger database in chapters backup-database, releases and directory-snapshots, at least 10; backup-files and directory-snapshots have 100 small files for each MB")
 	filesMB := flag.Int("files-mb", 10000, "size of the larger set of files in chapter backup-files, at least 100; the busy volume has a fifth more")
 	snapshotMB := flag.Int("snapshot-mb", 10000, "size of the data in chapter snapshots, at least 500")
 	revertMB := flag.Int("revert-mb", 1000, "size of the changes in chapter reverts, at least 1")
@@ -177,6 +177,7 @@ var chapters = []chapter{
 	{"release-cut", releaseCut},
 	{"trials", trials},
 	{"rehearsals", rehearsals},
+	{"directory-snapshots", directorySnapshots},
 	{"preview-many", previewManyFiles},
 	{"preview-medium", previewMediumFiles},
 	{"preview-large", previewLargeFiles},
