@@ -389,11 +389,11 @@ lab-year: docker-hosts ## Take WordPress and MediaWiki from Docker through updat
 	TAGS=lab,hosts VERBOSE=1 $(LAB_TEST) '^TestYear$$'
 
 .PHONY: lab-rehearsals
-lab-rehearsals: test-deps build images hosts-image ## Try versions of Gitea, WordPress, MediaWiki and small programs on host directories, with 10 power cuts
+lab-rehearsals: test-deps build images hosts-image ## Try and undo versions of Gitea, WordPress, MediaWiki and small programs on host directories, with 10 power cuts
 	bash agent/lab/images/year.sh $(CACHE)/year-images
 	bash agent/lab/images/gitea.sh $(CACHE)/gitea-images
 	bash agent/lab/hosts/packages.sh bin/test-packages current
-	TAGS=lab,hosts VERBOSE=1 $(LAB_TEST) '^TestRehearsal'
+	TAGS=lab,hosts VERBOSE=1 $(LAB_TEST) '^Test(Rehearsal|Gitea)'
 
 TRAEFIK := $(CACHE)/traefik
 $(TRAEFIK)/bin/traefik:

@@ -31,7 +31,7 @@ configs: {site: {external: true}}`)
 
 	// A new image on a directory.
 	c.sh("sed -i s,shell:1,skein/demo:v1, compose.yaml")
-	c.sh(apply+" -q", "changes to the data cannot be undone")
+	c.without("cannot be undone", apply+" -q")
 	c.sh("sed -i s/skein.demo:v1/shell:1/ compose.yaml; " + apply)
 
 	// A renamed service.

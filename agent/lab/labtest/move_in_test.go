@@ -42,7 +42,7 @@ volumes: {archive: {external: true}}`)
 	workers := s.sh("docker exec notes-worker-1 cat /own/name; docker exec notes-worker-2 cat /own/name")
 
 	s.run(0, moveInCommand, "db ", "stays in place", "discovery socket", "shop runs in skein",
-		"it is not started, also by later applies", "there is no way back for")
+		"it is not started, also by later applies")
 	s.expectInSkein(all...)
 	shop.verify("the move")
 	notes.verify("the move")

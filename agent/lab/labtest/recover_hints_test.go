@@ -39,18 +39,16 @@ func TestHintsOfRefusedTrialsWork(t *testing.T) {
 	c.sh("skein apply; skein apply -p staging; " + writeOrders)
 	c.sh("sed -i 's/old/new/; s/, mirrored: false//' compose.yaml")
 
-	// The hint for one project leaves the other one of its directory alone.
-	c.paste(c.sh("skein apply -p staging --trial", "no way back"), "volume mirror")
-	c.sh("skein volume snapshot data -n staging")
-	c.exits(1, "skein volume snapshot data -n shop", "volume mirror")
+	c.without("no way back", "skein apply -p staging --trial")
 
+	// The hint for one project leaves the other one of its directory alone.
 	c.sh("sed -i 's/VERSION: new/VERSION: newer/' compose.yaml")
 	c.sh("skein rollout pause deploy/web -n staging")
 	c.paste(c.exits(1, "skein apply -p staging --trial", "healthy project"), "apply")
 	c.sh("skein get deploy/web -n staging -o yaml", "value: newer")
 	c.sh("skein get deploy/web -n shop -o yaml", "value: old")
 
-	c.paste(c.sh("skein apply --trial", "no way back"), "volume mirror")
+	c.without("no way back", "skein apply --trial")
 	c.awaitOrders()
 }
 

@@ -12,7 +12,7 @@ import (
 	"github.com/google/go-containerregistry/pkg/v1/empty"
 )
 
-// "make lab-rehearsals" runs the tests whose names begin with TestRehearsal.
+// "make lab-rehearsals" runs the tests whose names begin with TestRehearsal or TestGitea.
 
 // siteDirectory returns a host directory with a front page, and a log with the line "old".
 func (l *lab) siteDirectory() string {

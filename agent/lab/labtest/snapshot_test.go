@@ -109,9 +109,10 @@ func TestSnapshotsAndReverts(t *testing.T) {
 		s.expectVersionIn(first, "one") // it was read through the deleted one
 	})
 
-	s.step("a directory volume has no snapshots", func() {
+	s.step("a directory volume has snapshots too", func() {
 		s.skein("run", "plain", "--image", "skein/demo:v1", "--volume", "plain:/data,size=16Mi")
-		s.expectRefusal("volume mirror", "volume", "snapshot", "plain")
+		s.skein("volume", "snapshot", "plain", "--name", "empty")
+		s.awaitSnapshots("plain", "empty")
 	})
 }
 
