@@ -88,13 +88,14 @@ func (f *fake) UndoRelease(_ context.Context, req *skeinv1.UndoReleaseRequest) (
 		plan.Bytes = 3 << 20
 		plan.Discards = req.GetDiscard()
 	}
-	if req.GetAllowDirectories() && strings.HasPrefix(req.GetNamespace(), "wiki") {
+	if req.GetData() && req.GetAllowDirectories() && strings.HasPrefix(req.GetNamespace(), "wiki") {
 		plan.Directories = changedDirectories()
 		plan.Kept = []string{"/srv/photos", "/mnt/nfs"}
 		plan.KeptReasons = map[string]string{"/srv/photos": "it is larger than 100 GB"}
 	}
 	if req.GetNamespace() == "wiki" {
 		plan.Claims = nil
+		plan.HasData = req.GetAllowDirectories()
 	}
 	return plan, nil
 }

@@ -12,6 +12,7 @@ import (
 	"github.com/skein-dev/skein/agent/api/backend"
 	"github.com/skein-dev/skein/agent/api/directories"
 	"github.com/skein-dev/skein/agent/object/storage"
+	"github.com/skein-dev/skein/internal/project/releaseplan"
 	"github.com/skein-dev/skein/internal/storage/mirrorstate"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 	"github.com/skein-dev/skein/proto/skein/v1/skeinv1connect"
@@ -197,7 +198,15 @@ func (h *snapshotHandler) DeleteVolumeSnapshot(ctx context.Context, req *skeinv1
 
 // SkipResyncSnapshot lets a paused resync continue without a snapshot.
 func (h *snapshotHandler) SkipResyncSnapshot(ctx context.Context, req *skeinv1.SkipResyncSnapshotRequest) (*skeinv1.SkipResyncSnapshotResponse, error) {
-	key, err := h.claimKey(req.GetNamespace(), req.GetClaim())
+	target, err := h.Directories.Find(req.GetNamespace(), req.GetClaim(), "")
+	if err != nil {
+		return nil, err
+	}
+	if target.IsDirectory {
+		return nil, readRefusal("", "%s is a directory, and only a mirrored volume has resyncs", releaseplan.DirectoryName(target.Name))
+	}
+
+	key, err := h.claimKey(req.GetNamespace(), target.Name)
 	if err != nil {
 		return nil, err
 	}

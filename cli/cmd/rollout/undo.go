@@ -95,7 +95,7 @@ func newUndoOp(s *cmdutil.Session, c *cli.Context) (*undoOp, error) {
 	}
 	u := &undoOp{session: s, request: &skeinv1.UndoReleaseRequest{To: int64(c.Int("to-revision")), Data: c.Bool("data"), Id: rand.Text()}}
 	u.request.Discard = c.Bool(cmdutil.DiscardNewerData)
-	u.request.AllowDirectories = u.request.GetData()
+	u.request.AllowDirectories = true // without data, the plan then states whether there is any
 
 	var err error
 	if !c.Args().Present() {
