@@ -11,11 +11,14 @@ import (
 	"connectrpc.com/connect/v2"
 	"github.com/google/go-cmp/cmp"
 	"github.com/google/go-cmp/cmp/cmpopts"
+	appsv1 "k8s.io/api/apps/v1"
 
 	"github.com/skein-dev/skein/agent/api/apitest"
+	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/directory"
 	"github.com/skein-dev/skein/agent/object/release"
 	"github.com/skein-dev/skein/agent/object/storage"
+	"github.com/skein-dev/skein/consensus/state"
 	"github.com/skein-dev/skein/internal/project/inplace"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
@@ -150,6 +153,30 @@ func TestRevertChangesWhatItsPlanShows(t *testing.T) {
 		}
 	}
 	wantNames(t, "reverted", w.node.reverted, "/srv/wiki/data", "cache")
+}
+
+func TestRevertWaitsForMissingPods(t *testing.T) {
+	w := newWorld(t)
+	w.take("./db", "first")
+	w.runController()
+	row, _ := w.Consensus.Store().Get(state.Key{Kind: object.KindDeployment, Namespace: "default", Name: "db"})
+	db, err := object.Decode[appsv1.Deployment](row)
+	if err != nil {
+		t.Fatal(err)
+	}
+	db = db.DeepCopy()
+	db.Spec.Replicas = new(int32(2))
+	w.Put(db)
+
+	_, req := w.confirmedRevert("./db", "first")
+	stream, err := w.client.RevertVolume(t.Context(), req)
+	var message *skeinv1.RevertVolumeResponse
+	for err == nil && !message.GetReverted() {
+		message, err = stream.Receive()
+	}
+	if err != nil || message.GetProgress().GetDone() {
+		t.Errorf("got %v and the error %v, want a wait for the second Pod", message, err)
+	}
 }
 
 func TestRevertNeedsItsPlan(t *testing.T) {

@@ -14,6 +14,7 @@ import (
 	"github.com/skein-dev/skein/agent/object/core"
 	"github.com/skein-dev/skein/agent/object/directory"
 	"github.com/skein-dev/skein/consensus/state"
+	"github.com/skein-dev/skein/internal/project/inplace"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
@@ -57,7 +58,7 @@ func (t *Target) copyHint(snapshot *directory.Snapshot) string {
 	if problemOf(snapshot, t.Name) != "" {
 		return t.listHint()
 	}
-	return `"skein cp" may still read its files; see "skein cp --help"`
+	return `to read its files, run "` + inplace.CopyCommand(t.namespace, t.Name, snapshot.Name) + `"`
 }
 
 // chooseRevert returns the snapshot, and the directories that should return to it together.
@@ -145,7 +146,11 @@ type revertFollower struct {
 
 func (f *revertFollower) follow(ctx context.Context, timeout time.Duration, send func(*skeinv1.AwaitResponse) error) error {
 	raft := f.server.Cfg.Consensus
-	watch := raft.Store().Changed(state.Selector{Kind: directory.Kind, Namespace: f.namespace}, state.Selector{Kind: object.KindPod, Namespace: f.namespace})
+	watch := raft.Store().Changed(
+		state.Selector{Kind: directory.Kind, Namespace: f.namespace},
+		state.Selector{Kind: object.KindPod, Namespace: f.namespace},
+		state.Selector{Kind: object.KindDeployment, Namespace: f.namespace},
+	)
 	defer watch.Close()
 	timer := time.NewTimer(timeout)
 	defer timer.Stop()
@@ -213,7 +218,11 @@ func (f *revertFollower) progress() (*skeinv1.AwaitResponse, error) {
 	if err != nil {
 		return nil, err
 	}
-	for _, pod := range usage.pods(f.names) {
+	pods := usage.pods(f.names)
+	if len(pods) < usage.replicas(f.names) { // a stopped Pod may not have its replacement yet
+		return &skeinv1.AwaitResponse{Summary: "the data is reverted; waiting for the Pods"}, nil
+	}
+	for _, pod := range pods {
 		if !core.PodReady(pod) || pod.DeletionTimestamp != nil {
 			return &skeinv1.AwaitResponse{Summary: "the data is reverted; waiting for pod " + pod.Name}, nil
 		}

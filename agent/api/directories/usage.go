@@ -4,12 +4,14 @@ import (
 	"path"
 	"slices"
 
+	appsv1 "k8s.io/api/apps/v1"
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/skein-dev/skein/agent/leader/directories"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/core"
 	"github.com/skein-dev/skein/agent/object/directory"
+	"github.com/skein-dev/skein/agent/object/kind"
 	"github.com/skein-dev/skein/internal/project/hostpaths"
 	"github.com/skein-dev/skein/internal/project/inplace"
 )
@@ -21,9 +23,18 @@ type usage struct {
 
 // A user is a workload or a Pod.
 type user struct {
-	pod     *corev1.Pod // nil for a workload
-	mounted []string    // host paths and claims of any kind
-	written []string    // directories, except those of the operating system
+	pod      *corev1.Pod // nil for a workload
+	replicas int         // of a Deployment
+	mounted  []string    // host paths and claims of any kind
+	written  []string    // directories, except those of the operating system
+}
+
+// needs reports whether the user mounts any of the directories, or a part of one.
+func (u user) needs(names []string) bool {
+	isInside := func(mounted string) bool {
+		return slices.ContainsFunc(names, func(name string) bool { return contains(name, mounted) })
+	}
+	return overlap(u.written, names) || slices.ContainsFunc(u.mounted, isInside)
 }
 
 // usage includes the Pods, because a StatefulSet's template lacks their claims.
@@ -52,7 +63,12 @@ func (t *Target) usage() (*usage, error) {
 	u := &usage{}
 	for _, obj := range objects {
 		next := user{written: slices.DeleteFunc(directories.Writable(rows, t.namespace, obj), isSystem)}
-		next.pod, _ = obj.(*corev1.Pod)
+		switch obj := obj.(type) {
+		case *corev1.Pod:
+			next.pod = obj
+		case *appsv1.Deployment:
+			next.replicas = int(kind.Deref(obj.Spec.Replicas))
+		}
 
 		mounts := object.MountsOf(rows, obj)
 		for name := range mounts.HostPaths {
@@ -108,20 +124,24 @@ func (u *usage) beside(names []string) (mounted []string) {
 	return sorted(slices.DeleteFunc(mounted, func(name string) bool { return slices.Contains(names, name) }))
 }
 
-// pods returns the Pods that mount any of the directories, or a part of one.
+// pods returns the Pods that need any of the directories.
 func (u *usage) pods(names []string) (pods []*corev1.Pod) {
 	for _, other := range u.users {
-		isInside := func(mounted string) bool {
-			return slices.ContainsFunc(names, func(name string) bool { return contains(name, mounted) })
-		}
-		if other.pod == nil {
-			continue
-		}
-		if overlap(other.written, names) || slices.ContainsFunc(other.mounted, isInside) {
+		if other.pod != nil && other.needs(names) {
 			pods = append(pods, other.pod)
 		}
 	}
 	return pods
+}
+
+// replicas returns the desired number of Pods of the Deployments that need any of the directories.
+func (u *usage) replicas(names []string) (total int) {
+	for _, other := range u.users {
+		if other.needs(names) {
+			total += other.replicas
+		}
+	}
+	return total
 }
 
 // PathsBeside returns the host paths to which the users of some claims write.

@@ -52,8 +52,9 @@ func TestUserRevertsAndBrowsesDirectories(t *testing.T) {
 	}
 
 	// A conversion ends the reverts, but not the reads.
-	c.sh("skein volume mirror cache; skein cp cache@one:entry entry; cat entry", "first")
-	c.exits(1, "skein volume revert cache one --yes", "converted into a mirrored volume")
+	c.sh("skein volume mirror cache")
+	c.paste(c.exits(1, "skein volume revert cache one --yes", "converted into a mirrored volume"), "skein cp", "DIRECTORY", "copy")
+	c.sh("cat copy/entry", "first")
 }
 
 // A dashboardSession requests pages as a browser would, without running their scripts.

@@ -9,3 +9,8 @@ func SnapshotCommand(project, name string) string {
 func RevertCommand(project, name, snapshot string) string {
 	return "skein volume revert " + shellQuote(name) + " " + shellQuote(snapshot) + " -n " + project
 }
+
+// CopyCommand returns the command that copies all files from a snapshot of a host path or a claim.
+func CopyCommand(project, name, snapshot string) string {
+	return "skein cp -n " + project + " " + shellQuote(name+"@"+snapshot+":.") + " DIRECTORY"
+}
