@@ -139,7 +139,8 @@ func covered(snapshot *directory.Snapshot) (claims, paths []string) {
 
 func memberWarnings(snapshot *directory.Snapshot) (warnings []string) {
 	for _, m := range snapshot.Members {
-		switch label := releaseplan.Quote(m.Label); {
+		label := releaseplan.Quote(m.Label)
+		switch {
 		case m.Problem != "" && !m.Quiet:
 			warnings = append(warnings, "the snapshot leaves out "+label+", because "+m.Problem)
 		case m.Shared:

@@ -82,7 +82,8 @@ func DescribeData(plan *skeinv1.ReleasePlan) []string {
 
 	switch {
 	case unsaved != "" && savesDirectories:
-		return []string{"cannot be undone, because there is no snapshot of " + withReasons(plan.GetUnsavedClaims(), plan.GetDirectoryProblems())}
+		all := slices.Concat(plan.GetForeignData(), plan.GetUnsavedClaims())
+		return []string{"cannot be undone, because there is no snapshot of " + withReasons(all, plan.GetDirectoryProblems())}
 	case unsaved != "":
 		return []string{"cannot be undone, because only mirrored volumes have snapshots (not mirrored: " + unsaved + ")"}
 	case saved != "" && foreign != "":
