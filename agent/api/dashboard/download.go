@@ -38,7 +38,7 @@ func (s *server) serveDownload(w http.ResponseWriter, r *http.Request) {
 	}
 
 	f := s.failure(ctx, err)
-	http.Error(w, plainText(strings.TrimSpace(f.Message+"\n"+f.Hint)), f.status)
+	http.Error(w, f.Message+"\n"+f.Hint, f.status)
 }
 
 // download reports whether it has begun the response.
