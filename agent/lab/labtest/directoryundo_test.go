@@ -172,7 +172,7 @@ func TestUndoAfterConversionKeepsConvertedData(t *testing.T) {
 	c := startDirectoryLab(t).openDirectoryShop("./data:/data", "mkdir data; echo old >data/orders")
 	c.sh(updateApp + "; echo new >data/orders; skein volume mirror ./data --yes")
 
-	c.exits(1, undoToRelease+"1", "dir-data", "nothing was changed")
+	c.exits(1, undoToRelease+"1", "./data was converted into persistentvolumeclaim/dir-data", "nothing was changed")
 	c.expectAppVersion("2")
 	c.sh("skein exec app -- sh -c 'cat /data/orders'", "new")
 

@@ -180,6 +180,10 @@ func (c *Checker) checkMayKeep(h *history.Copy, t *target, claim string) error {
 	case entry != nil && entry.State == storage.ClaimFailed:
 		return history.Refuse(c.otherDataHint(h, t, claim), "there is no snapshot of persistentvolumeclaim/%s with the data of %s: %s", claim, label, entry.Problem)
 	}
+
+	if err := c.checkNotConverted(h, t, claim); err != nil {
+		return err
+	}
 	return history.Refuse(c.otherDataHint(h, t, claim), "no snapshot of persistentvolumeclaim/%s with the data of %s is kept", claim, label)
 }
 

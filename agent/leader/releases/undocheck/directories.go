@@ -143,6 +143,26 @@ func (c *Checker) refuseNoData(h *history.Copy, t *target) error {
 	return history.Refuse(codeOnlyHint(h, t), "%s of %s has no data in %s", label, h.Subject(), where)
 }
 
+// checkNotConverted returns an error if the target's snapshot has the host path that a claim has replaced.
+func (c *Checker) checkNotConverted(h *history.Copy, t *target, claim string) error {
+	placed, err := object.PlacementOf(c.term.Store, h.Namespace)
+	if err != nil || placed == nil {
+		return err
+	}
+	v, converted := placed.Status.VolumeIn(claim)
+	if !converted {
+		return nil
+	}
+
+	for _, m := range t.directories.snapshot.Saved() {
+		if m.Name == v.Path {
+			hint := `"skein volume mirror --off" moves the path back, and the undo then includes it; ` + codeOnlyHint(h, t)
+			return history.Refuse(hint, "%s was converted into persistentvolumeclaim/%s after %s, and only the path has that snapshot", m.Label, claim, h.Label(t.undo.To))
+		}
+	}
+	return nil
+}
+
 // hasDirectory reports whether a directory can return to a release's data, according to the records.
 func (c *Checker) hasDirectory(h *history.Copy, data *release.Data, name string) bool {
 	if data == nil || data.Directories == nil || data.Directories.State != storage.ClaimSaved {
