@@ -58,7 +58,7 @@ func (f fakeSnapshots) loseLeader(requestID string) error {
 	return apiError(connect.CodeUnavailable, clierr.ExitNoLeader, "", "this node is no longer the leader")
 }
 
-func (f fakeSnapshots) TakeVolumeSnapshot(_ context.Context, req *skeinv1.TakeVolumeSnapshotRequest, stream skeinv1connect.VolumeSnapshotServiceTakeVolumeSnapshotServerStream) error {
+func (f fakeSnapshots) TakeVolumeSnapshot(ctx context.Context, req *skeinv1.TakeVolumeSnapshotRequest, stream skeinv1connect.VolumeSnapshotServiceTakeVolumeSnapshotServerStream) error {
 	if err := f.check(req.GetClaim()); err != nil {
 		return err
 	}
@@ -74,6 +74,12 @@ func (f fakeSnapshots) TakeVolumeSnapshot(_ context.Context, req *skeinv1.TakeVo
 		if err := f.loseLeader(req.GetRequestId()); err != nil {
 			return err
 		}
+	case "slow":
+		if err := stream.Send(&skeinv1.TakeVolumeSnapshotResponse{Progress: &skeinv1.AwaitResponse{Summary: "taking the snapshot"}}); err != nil {
+			return err
+		}
+		<-ctx.Done()
+		return ctx.Err()
 	case "broken":
 		return stream.Send(&skeinv1.TakeVolumeSnapshotResponse{
 			Progress: &skeinv1.AwaitResponse{Done: true, ExitCode: clierr.ExitFailed, Error: "the snapshot was not taken: the hook failed"},

@@ -213,6 +213,15 @@ func TestInterruptWait(t *testing.T) {
 	}
 }
 
+func TestInterruptSnapshotSuggestsList(t *testing.T) {
+	c := onTerminal(t, newFake(), "volume snapshot data --name slow")
+	c.waitForText("taking the snapshot")
+	c.press("\x03")
+	if shown := c.waitForExit(130); !shows(shown, "that may have canceled the change") || !shows(shown, "skein volume snapshot data --list") {
+		t.Errorf("the terminal shows:\n%q", shown)
+	}
+}
+
 func TestInterruptDeleteOmitsDescribeHint(t *testing.T) {
 	c := onTerminal(t, newFake(), "delete deploy/late")
 	c.waitForCall("Await")

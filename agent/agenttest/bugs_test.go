@@ -228,16 +228,16 @@ var bugs = []bug{
 		"agent/leader/releases/trial/next.go", "	if p.t.Repeated() {\n",
 		"	if BUG && p.t.Repeated() && p.t.Term != p.seen.Term {\n		p.t.Phase = release.TrialStarting\n	}\n	if p.t.Repeated() {\n",
 	}}},
-	{name: "releases: directories: a second run does not wait for their snapshot", releases: true, edits: []edit{{
+	{name: "releases: directories: a second run does not wait for their snapshot", releases: true, seed: 9, edits: []edit{{
 		"agent/leader/releases/trial/repeat.go", "p.hasDirectories()", "(BUG || p.hasDirectories())",
 	}}},
 	{name: "releases: directories: a snapshot does not freeze their writers", releases: true, edits: []edit{{
 		"agent/leader/releases/snapshots/directories.go", "Stopped: data.AfterStop,", "Stopped: data.AfterStop || BUG,",
 	}}},
-	{name: "releases: directories: a revert discards their present state", releases: true, edits: []edit{{
+	{name: "releases: directories: a revert discards their present state", releases: true, seed: 10, edits: []edit{{
 		"agent/leader/releases/undo/directories.go", "Discard: u.Discard,", "Discard: u.Discard || BUG,",
 	}}},
-	{name: "releases: directories: a new variable takes their snapshot", releases: true, edits: []edit{{
+	{name: "releases: directories: a new variable takes their snapshot", releases: true, test: "TestDirectoriesReturnAfterLaterReleases", edits: []edit{{
 		"agent/leader/releases/submit.go", "if endangersData && c.cfg", "if (endangersData || BUG) && c.cfg",
 	}}},
 	{name: "a trial lets a volume fail over without its directory", test: "TestTrialKeepsAVolumeWithTheDirectoryOfItsService", edits: []edit{{

@@ -67,6 +67,7 @@ func revertVolume(s *cmdutil.Session, c *cli.Context) error {
 		})
 	}
 	waiter.MakesChange = true
+	waiter.StatusHint = `"skein status" shows the progress`
 	err = waiter.Follow(c.Context, subject, s.Now().Add(waiter.Timeout), r.open)
 	if r.last.GetReverted() { // also if the Pods do not become ready, which is a reason to undo the revert
 		r.printResult()

@@ -151,6 +151,8 @@ func takeSnapshot(s *cmdutil.Session, c *cli.Context, cluster *client.Cluster, c
 		return err
 	}
 	waiter.MakesChange = true
+	waiter.MayCancel = true // if the volume is a directory
+	waiter.StatusHint = suggestCommand(c, "snapshot", claim, "--list")
 
 	id := rand.Text() // the same in each attempt
 	var last *skeinv1.TakeVolumeSnapshotResponse

@@ -18,9 +18,9 @@ func TestOnlyAUserGivesUpTheSnapshot(t *testing.T) {
 		opt       options.Options
 		continues bool
 	}{
-		"agrees":              {options.Options{AskUser: answer(true)}, true},
-		"declines":            {options.Options{AskUser: answer(false)}, false},
-		"--yes":               {options.Options{Ask: answer(true)}, false},
+		"agrees":         {options.Options{AskUser: answer(true)}, true},
+		"declines":       {options.Options{AskUser: answer(false)}, false},
+		"--yes":          {options.Options{Ask: answer(true)}, false},
 		"second attempt": {options.Options{AskUser: answer(true), AllowNoSnapshot: true}, false},
 	} {
 		tt.opt.Session = &cmdutil.Session{}

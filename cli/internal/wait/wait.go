@@ -35,6 +35,9 @@ type Waiter struct {
 	MakesChange bool   // the wait request itself makes the change
 	OmitReady   bool   // print no result for an object that is ready from the start
 	Undo        string // hint on how to undo the change; may be empty
+	// StatusHint replaces the hint after an interrupt, for a subject that cannot be described.
+	StatusHint string
+	MayCancel  bool // an interrupt may cancel the change
 
 	namespaces map[string]string // namespace by subject, where known
 }
@@ -143,6 +146,9 @@ func (w *Waiter) All(ctx context.Context, objects []*skeinv1.Applied, gone bool)
 
 // interruptHint returns a hint on how to check on subject after the wait was interrupted.
 func (w *Waiter) interruptHint(subject string) string {
+	if w.StatusHint != "" {
+		return w.StatusHint
+	}
 	if w.deleting { // a deleted object cannot be described
 		return `run "skein get pods" to see which Pods are still terminating`
 	}
@@ -150,6 +156,15 @@ func (w *Waiter) interruptHint(subject string) string {
 		return "run \"skein describe " + subject + `" to see the progress; ` + w.Undo
 	}
 	return "skein describe " + subject
+}
+
+// interrupted returns the error for a wait that the user has ended.
+func (w *Waiter) interrupted(subject string) error {
+	effect := "the change continues in the background"
+	if w.MayCancel {
+		effect = "that may have canceled the change"
+	}
+	return &clierr.Failure{Message: "stopped waiting for " + subject + "; " + effect, Hint: w.qualify(subject, w.interruptHint(subject)), Code: clierr.ExitCanceled}
 }
 
 // AwaitStream is the response stream of Await and Drain.
@@ -207,7 +222,7 @@ func (w *Waiter) Follow(ctx context.Context, subject string, deadline time.Time,
 			return &clierr.Failure{Message: subject + ": the change was accepted, but no status was received before the timeout", Hint: "skein status", Code: clierr.ExitNotConverged}
 		}
 		if ctx.Err() != nil {
-			return &clierr.Failure{Message: "stopped waiting for " + subject + "; the change continues in the background", Hint: w.qualify(subject, w.interruptHint(subject)), Code: clierr.ExitCanceled}
+			return w.interrupted(subject)
 		}
 		switch {
 		case accepted && connect.CodeOf(err) == connect.CodeResourceExhausted && w.Session.Now().Before(deadline):
