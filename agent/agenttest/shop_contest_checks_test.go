@@ -117,7 +117,8 @@ func (s *shop) checkContest(c *contest) {
 		s.awaitBuild(c, build)
 	}
 
-	if c.rival == revertsData && s.layout.hasDirectories() {
+	wasUpdated := c.hasVerdict(releaseobject.VerdictPassed) // a trial is refused if an unlisted service shares its image
+	if c.rival == revertsData && s.layout.hasDirectories() && wasUpdated {
 		s.checkUndoneUpdate(c)
 	}
 

@@ -34,8 +34,9 @@ func (s *shop) eachStore(change func(*directoryStore)) {
 	}
 }
 
-// applyWithoutRoom applies a new image, which must succeed although the directories get no snapshot.
-func (s *shop) applyWithoutRoom() {
+// applyWithoutRoom applies a new image, which must succeed although the directories get no snapshot. It
+// returns the output.
+func (s *shop) applyWithoutRoom() string {
 	s.note("the disks have no room for snapshots")
 	s.eachStore(func(d *directoryStore) { d.full = true })
 	defer s.eachStore(func(d *directoryStore) { d.full = false })
@@ -45,6 +46,7 @@ func (s *shop) applyWithoutRoom() {
 	r := s.expectApply(noMishap, nil)
 	r.cmd = s.launch(s.owner, s.applyArgs(s.owner, s.source)...)
 	s.end()
+	return r.cmd.output
 }
 
 // returnableReleases returns the releases to which an undo must be able to return all data, newest first.

@@ -31,7 +31,9 @@ func TestDirectoriesReturnAfterLaterReleases(t *testing.T) {
 		s.beginTrial(s.ci, noMishap)
 		s.expectVerdict(releaseobject.VerdictPassed)
 		s.applyVariable()
-		s.applyWithoutRoom()
+		if output := s.applyWithoutRoom(); !strings.Contains(output, "got no snapshot, so an undo of this release cannot return it") {
+			s.fail("the release has not reported its lack of a snapshot:\n%s", output)
+		}
 
 		s.undoWithData(1, noMishap)
 		s.undoWithData(4, noMishap)

@@ -173,6 +173,9 @@ func addState(req *skeinv1.SyncDirectoriesRequest, node string, s *directory.Sta
 			req.Delete = append(req.Delete, snapshot.ID)
 		default:
 			req.Keep = append(req.Keep, snapshot.ID)
+			if snapshot.KeptByUser() {
+				req.Pinned = append(req.Pinned, snapshot.ID)
+			}
 		}
 	}
 	for r := s.Revert; r != nil; r = r.Replaced {

@@ -33,6 +33,7 @@ type Request struct {
 	Stopped  bool
 	MaxPause time.Duration
 	Partner  Partner // may be nil
+	Verify   bool    // as in Refresh
 }
 
 // A Partner takes a snapshot of mirrored volumes at the instant of one of directories.
@@ -97,8 +98,9 @@ func (c *Controller) idleProject(namespace string) (*project, error) {
 	return readProject(c.term.Store, namespace)
 }
 
-// Refresh has the nodes read what has changed in directories, so that their next snapshot is quick.
-func (c *Controller) Refresh(ctx context.Context, namespace string, names []string) error {
+// Refresh has the nodes read what has changed in directories, so that their next snapshot is quick. With
+// verify, they also read all that they have stored of them, and replace what is damaged.
+func (c *Controller) Refresh(ctx context.Context, namespace string, names []string, verify bool) error {
 	p, err := c.idleProject(namespace)
 	if err != nil {
 		return err
@@ -107,7 +109,7 @@ func (c *Controller) Refresh(ctx context.Context, namespace string, names []stri
 	group, ctx := errgroup.WithContext(ctx)
 	for node, set := range p.sets(p.members(names)) {
 		group.Go(func() error {
-			_, err := c.api.Node(node).Take(ctx, &skeinv1.DirectorySnapshotStart{Set: set}, nil)
+			_, err := c.api.Node(node).Take(ctx, &skeinv1.DirectorySnapshotStart{Set: set, Verify: verify}, nil)
 			return err
 		})
 	}
@@ -162,7 +164,8 @@ func (c *Controller) takeOnNodes(ctx context.Context, req Request, snapshot *dir
 		takers = append(takers, t)
 
 		start := &skeinv1.DirectorySnapshotStart{
-			Set: sets[node], Id: snapshot.ID, Stopped: req.Stopped, Joint: joint, MaxPauseMs: max(req.MaxPause, DefaultMaxPause).Milliseconds(),
+			Set: sets[node], Id: snapshot.ID, Stopped: req.Stopped, Verify: req.Verify, Joint: joint,
+			MaxPauseMs: max(req.MaxPause, DefaultMaxPause).Milliseconds(),
 		}
 		go func() {
 			defer close(t.reached)

@@ -3,6 +3,7 @@ package releases
 import (
 	"context"
 	"fmt"
+	"maps"
 	"slices"
 
 	"google.golang.org/protobuf/proto"
@@ -285,6 +286,11 @@ func (c *Controller) storeRelease(ctx context.Context, h *history.Copy, req chec
 	if endangersData && c.cfg.Directories.Enabled() {
 		saved = directories.Writable(c.term.Store, h.Namespace, slices.Concat(d.Live, d.Desired)...)
 	}
+	outlook, err := c.cfg.Directories.Outlook(h.Namespace, saved)
+	if err != nil {
+		return err
+	}
+	reported := slices.Sorted(maps.Keys(outlook.Problems))
 
 	switch {
 	case d.trial != nil: // it takes the snapshot once the project is closed
@@ -293,6 +299,7 @@ func (c *Controller) storeRelease(ctx context.Context, h *history.Copy, req chec
 		h.Trial.Number = previous.Number + 1
 		if h.Trial.Overlay != nil && !req.GetAllowNoSnapshot() {
 			h.Trial.Directories = saved
+			h.Trial.ReportedDirectories = reported
 		}
 		plan.FromStop(d.run, h.Trial.Exited)
 	case previous != nil && !d.Held:
@@ -300,7 +307,7 @@ func (c *Controller) storeRelease(ctx context.Context, h *history.Copy, req chec
 		isNew := func(claim string) bool { return !mounts.Claims[claim] && slices.Contains(req.GetNewClaims(), claim) }
 		previous.Data = release.PendingData(c.term.UID(), slices.DeleteFunc(c.live.ClaimsOf(d.Live), isNew))
 		if len(saved) > 0 {
-			previous.Data.Directories = &release.DirectoryData{Names: saved, State: storage.ClaimPending}
+			previous.Data.Directories = &release.DirectoryData{Names: saved, Reported: reported, State: storage.ClaimPending}
 		}
 		d.run.NeedsSnapshot = endangersData && !req.GetAllowNoSnapshot()
 		if len(d.Live.Workloads()) > 0 {

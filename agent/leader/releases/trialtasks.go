@@ -118,12 +118,13 @@ func (r *trialRunner) pullImages(ctx context.Context, h *history.Copy) error {
 // readDirectories refreshes the bases of the trial's directories. The nodes continue after a timeout.
 func (r *trialRunner) readDirectories(ctx context.Context, h *history.Copy) error {
 	timeout := userReadTimeout
-	if h.Head().Origin == release.ByUpdate {
+	isUnattended := h.Head().Origin == release.ByUpdate
+	if isUnattended {
 		timeout = unattendedReadTimeout
 	}
 
 	err := r.call(ctx, timeout, func(ctx context.Context, namespace string) error {
-		return r.cfg.Directories.Refresh(ctx, namespace, h.Trial.Directories)
+		return r.cfg.Directories.Refresh(ctx, namespace, h.Trial.Directories, isUnattended)
 	})
 	if errors.Is(err, context.DeadlineExceeded) {
 		return fmt.Errorf("they were not read within %v", timeout)

@@ -224,6 +224,8 @@ type DirectoryData struct {
 	State    storage.ClaimState `json:"state"` // pending, saved or failed
 	Snapshot string             `json:"snapshot,omitempty"`
 	Problem  string             `json:"problem,omitempty"`
+	// Reported has the Names that the release's plan has reported as getting no snapshot.
+	Reported []string `json:"reported,omitempty"`
 	// Background means that only the second run of a trial waits for the snapshot.
 	Background bool `json:"background,omitempty"`
 }

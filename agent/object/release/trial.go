@@ -65,12 +65,14 @@ type Trial struct {
 	Rehearses bool     `json:"rehearses,omitempty"`
 	Overlay   *Overlay `json:"overlay,omitempty"`
 	// Directories get a snapshot before the second run, for a later undo. See directory.Member for the names.
-	Directories []string  `json:"directories,omitempty"`
-	Unisolated  bool      `json:"unisolated,omitempty"` // the new version runs once, with outgoing traffic
-	Check       PageCheck `json:"check,omitzero"`
-	Exposed     []string  `json:"exposed,omitempty"`   // each as SERVICE:PORT or SERVICE:PORT/udp
-	Broken      bool      `json:"broken,omitempty"`    // an update has left the earlier version failing
-	OnlyPulls   bool      `json:"onlyPulls,omitempty"` // the release changes nothing but pulled images
+	Directories         []string `json:"directories,omitempty"`
+	ReportedDirectories []string `json:"reportedDirectories,omitempty"` // as DirectoryData.Reported
+
+	Unisolated bool      `json:"unisolated,omitempty"` // the new version runs once, with outgoing traffic
+	Check      PageCheck `json:"check,omitzero"`
+	Exposed    []string  `json:"exposed,omitempty"`   // each as SERVICE:PORT or SERVICE:PORT/udp
+	Broken     bool      `json:"broken,omitempty"`    // an update has left the earlier version failing
+	OnlyPulls  bool      `json:"onlyPulls,omitempty"` // the release changes nothing but pulled images
 
 	// Generation is how often the cluster had been recovered from an older Raft log.
 	Generation uint64 `json:"generation,omitempty"`

@@ -44,6 +44,8 @@ type snapshot struct {
 	Members   []*member `json:"members"`
 	Loss      string    `json:"loss,omitempty"`
 	Unlisted  time.Time `json:"unlisted,omitzero"` // since when the leader has not listed it
+	// Pinned means that it yields its space only to other programs, and after all other snapshots.
+	Pinned bool `json:"pinned,omitempty"`
 }
 
 // A member is one directory of a snapshot.

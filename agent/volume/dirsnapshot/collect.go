@@ -109,7 +109,7 @@ func mark(ctx context.Context, c *catalog, key string, store *packs.Store, pace 
 				need(id)
 			}
 		}
-		if _, incomplete := audit(store, index); len(incomplete) > 0 {
+		if len(incompleteFiles(store, index)) > 0 {
 			damaged[string(stream)] = true
 		}
 	}
@@ -140,11 +140,15 @@ func (s *Service) suspect(key string) error {
 	})
 }
 
-// verify reads all blocks of a tree, and deletes the damaged ones. The next snapshot then stores their files
-// again.
-func (s *Service) verify(ctx context.Context, key string, store *packs.Store, pace func()) error {
+// scrub reads all blocks, and deletes the damaged ones. The next read then stores their files again.
+func scrub(ctx context.Context, store *packs.Store, pace func()) error {
 	all := func(blocks.ID) bool { return true }
-	if err := store.Collect(ctx, packs.Collection{Needed: all, Verify: true, Pace: pace}); err != nil {
+	return store.Collect(ctx, packs.Collection{Needed: all, Verify: true, Pace: pace})
+}
+
+// verify scrubs a tree, and records the snapshots that are no longer whole.
+func (s *Service) verify(ctx context.Context, key string, store *packs.Store, pace func()) error {
+	if err := scrub(ctx, store, pace); err != nil {
 		return err
 	}
 	_, damaged, err := mark(ctx, s.records.read(), key, store, pace)

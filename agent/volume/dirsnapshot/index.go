@@ -44,17 +44,15 @@ func dataSize(index *replication.Baseline) (size int64) {
 	return size
 }
 
-// audit returns the space that the files of a tree take in a store, and those that it lacks a block of.
-func audit(store *packs.Store, index *replication.Baseline) (stored int64, incomplete map[string]bool) {
-	incomplete = map[string]bool{}
+// incompleteFiles returns the files of a tree that a store lacks a block of.
+func incompleteFiles(store *packs.Store, index *replication.Baseline) map[string]bool {
+	incomplete := map[string]bool{}
 	for f := range index.Contents() {
 		for id := range blocksOf(&f) {
-			size := store.Stored(id)
-			if size == 0 {
+			if store.Stored(id) == 0 {
 				incomplete[f.Path] = true
 			}
-			stored += size
 		}
 	}
-	return stored, incomplete
+	return incomplete
 }

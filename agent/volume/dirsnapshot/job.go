@@ -27,12 +27,13 @@ type job struct {
 	capture   *replication.Capture
 	readers   []*reader
 
-	maxSize int64 // of a directory
-	maxUsed int64 // the percentage of the store's disk that may be in use
-	evicts  bool  // other snapshots yield their space
-	dryRun  bool  // no block is stored
-	pace    func()
-	budget  int64 // the bytes that can be added before the free space is checked again
+	maxSize  int64 // of a directory
+	maxUsed  int64 // the percentage of the store's disk that may be in use
+	evicts   bool  // other snapshots yield their space
+	dryRun   bool  // no block is stored
+	verifies bool  // damaged blocks are deleted before the first pass
+	pace     func()
+	budget   int64 // the bytes that can be added before the free space is checked again
 }
 
 // A reader reads one directory. It is the replication.Destination for that.
@@ -45,7 +46,6 @@ type reader struct {
 
 	since       *replication.Baseline // may be nil
 	sinceStream packs.Stream          // nil unless it encodes since
-	sinceStored int64                 // the space that since takes
 	received    int64                 // bytes of files
 	isEstimated bool                  // the directory is known to fit, once other snapshots have yielded
 
@@ -123,6 +123,11 @@ func (r *reader) readOnce() error {
 	}
 	if err := r.openStore(); err != nil {
 		return err
+	}
+	if j.verifies {
+		if err := scrub(j.ctx, r.store, newPacer(j.ctx)); err != nil {
+			return err
+		}
 	}
 	if err := r.loadSince(); err != nil {
 		return err
@@ -203,10 +208,9 @@ func (r *reader) loadSince() error {
 		return err
 	}
 
-	stored, incomplete := audit(r.store, since)
+	incomplete := incompleteFiles(r.store, since)
 	since.Forget(incomplete)
 	r.since = since
-	r.sinceStored = stored
 	if len(incomplete) > 0 {
 		return j.suspect(r.Tree)
 	}

@@ -11,7 +11,9 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/skein-dev/skein/agent/volume/dirsnapshot/packs"
+	"github.com/skein-dev/skein/internal/backup/blocks"
 	"github.com/skein-dev/skein/runtime/disk"
+	"github.com/skein-dev/skein/runtime/volume/replication"
 )
 
 const (
@@ -131,16 +133,57 @@ func (j *job) evictable() (bytes int64) {
 		r := find(j.readers, func(r *reader) bool { return r.Tree == key })
 		switch {
 		case r != nil && r.store != nil:
-			bytes += max(0, size-r.sinceStored-r.store.Added())
+			bytes += max(0, size-j.retained(c, key, r.since)-r.store.Added())
 		case r == nil && (t.Namespace == j.namespace || !c.isReverting(t.Namespace)):
-			bytes += size
+			bytes += max(0, size-j.retained(c, key, nil))
 		}
 	}
 	return bytes
 }
 
-// An eviction frees space in the order of what is missed least: garbage, bases without snapshots, and then
-// the oldest snapshots.
+// mayEvict reports whether a snapshot yields to the job. A revert that has stopped halfway displaces even a pinned
+// one, because its project is down.
+func (j *job) mayEvict(s *snapshot) bool { return !s.Pinned || j.maxUsed == maxUsedToRecover }
+
+// retained returns the space that the job cannot free in a tree. since may be nil. Damage counts as free, because
+// the next verification deletes it.
+func (j *job) retained(c *catalog, key string, since *replication.Baseline) (bytes int64) {
+	store, err := j.openPacks(key)
+	defer store.Close()
+	if err != nil {
+		return packs.Size(j.treeDir(key))
+	}
+
+	var seen blocks.Index[struct{}]
+	add := func(index *replication.Baseline) {
+		for f := range index.Contents() {
+			for id := range blocksOf(&f) {
+				if seen.Find(id) == nil {
+					seen.Add(id, struct{}{})
+					bytes += store.Stored(id)
+				}
+			}
+		}
+	}
+
+	if since != nil {
+		add(since)
+	}
+	for _, s := range slices.DeleteFunc(slices.Clone(c.Snapshots), j.mayEvict) {
+		for _, m := range s.Members {
+			if m.Tree != key || !m.isSaved() {
+				continue
+			}
+			if index, err := readIndex(store, m.Index, nil); err == nil {
+				add(index)
+			}
+		}
+	}
+	return bytes
+}
+
+// An eviction frees space in the order of what is missed least: garbage, bases without snapshots, the oldest
+// snapshots, the other bases, and the pinned snapshots.
 type eviction struct {
 	*Service
 	ctx       context.Context
@@ -174,18 +217,25 @@ func (e *eviction) next() (namespace string, free func() error) {
 		}
 	}
 
-	for _, key := range keys {
-		if c.Trees[key].Base != nil && len(c.membersIn(key)) == 0 && e.readerOf(key) == nil {
-			return c.Trees[key].Namespace, func() error { return e.dropBase(key) }
+	for _, pinned := range []bool{false, true} {
+		for _, key := range keys {
+			isSpare := pinned || len(c.membersIn(key)) == 0
+			if c.Trees[key].Base != nil && isSpare && e.readerOf(key) == nil {
+				return c.Trees[key].Namespace, func() error { return e.dropBase(key) }
+			}
 		}
-	}
-
-	for _, s := range c.Snapshots {
-		if !c.isProtected(s) && !e.busy[s.Namespace] && slices.ContainsFunc(s.Members, (*member).isSaved) {
+		if s := find(c.Snapshots, func(s *snapshot) bool { return s.Pinned == pinned && e.canEvict(c, s) }); s != nil {
 			return s.Namespace, func() error { return e.evict(s.ID) }
 		}
 	}
 	return "", nil
+}
+
+func (e *eviction) canEvict(c *catalog, s *snapshot) bool {
+	if e.job != nil && !e.job.mayEvict(s) {
+		return false
+	}
+	return !c.isProtected(s) && !e.busy[s.Namespace] && slices.ContainsFunc(s.Members, (*member).isSaved)
 }
 
 func (e *eviction) readerOf(key string) *reader {

@@ -205,7 +205,7 @@ func (p *part) compare() error {
 		Root: p.root, IsFile: p.IsFile, Present: p.present, Target: p.target, Leaves: p.filter.leaves, Omitted: p.filter.omitted(),
 	})
 	if err != nil {
-		return &obstacle{name: p.Name, problem: validText(err)}
+		return &obstacle{name: p.Name, problem: "skein cannot " + validText(err)}
 	}
 	p.plan = plan
 	return nil

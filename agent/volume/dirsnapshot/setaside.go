@@ -34,7 +34,7 @@ func (x *session) checkAndSetAside(isResumed bool) error {
 		return nil
 	}
 
-	aside := &snapshot{ID: x.request.GetSetAside(), Namespace: x.namespace}
+	aside := &snapshot{ID: x.request.GetSetAside(), Namespace: x.namespace, Pinned: true}
 	earlier := x.records.read().snapshot(aside.ID)
 	for _, d := range x.dirs {
 		m := x.outcome(d)

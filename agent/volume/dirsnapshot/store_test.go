@@ -298,6 +298,33 @@ func TestOldestSnapshotsYieldToNewOnes(t *testing.T) {
 	wantEqual(t, "oldest file", w.saved("2", "file"), noise(2, 3*megabyte))
 }
 
+func TestPinnedSnapshotsYieldOnlyToProduction(t *testing.T) {
+	w := newWorld(t, 16, 16)
+	w.takeVersions(2)
+	w.sync(&skeinv1.SyncDirectoriesRequest{Keep: []string{"0", "1"}, Pinned: []string{"0"}})
+	write(t, w.data+"/file", noise(2, 3*megabyte))
+	w.revertTo("1", "r")
+
+	for i := range uint64(2) {
+		write(t, w.data+"/file", noise(3+i, 3*megabyte))
+		w.take(fmt.Sprint(3 + i))
+	}
+	wantEqual(t, "snapshots", w.stored(), []string{"0", "before-r", "3", "4"})
+
+	write(t, w.data+"/large", noise(9, 5*megabyte))
+	_, err := w.PrepareRevert(t.Context(), w.request("0", "large"))
+	wantError(t, err, "its present state cannot be set aside")
+	wantEqual(t, "snapshots after a revert without room", w.stored(), []string{"0", "before-r", "3", "4"})
+
+	fill(t, w.dataDir)
+	w.pass(pollInterval)
+	wantEqual(t, "snapshots on a full disk", w.stored(), []string{"0", "before-r"})
+
+	write(t, w.dataDir+"/image", noise(9, 3*megabyte))
+	w.pass(pollInterval)
+	wantEqual(t, "snapshots once it fills again", w.stored(), []string{"before-r"})
+}
+
 func TestNothingYieldsToADirectoryThatCannotFit(t *testing.T) {
 	w := newWorld(t, 16, 32)
 	w.takeVersions(2)
@@ -478,6 +505,22 @@ func TestSilentDamageIsFound(t *testing.T) {
 	wantEqual(t, "snapshots", w.stored(), nil)
 	w.take("next")
 	wantEqual(t, "next snapshot", w.saved("next", "file"), noise(1, 1000))
+}
+
+func TestVerifyingSnapshotRepairsSilentDamage(t *testing.T) {
+	w := newWorld(t, 16, 16)
+	write(t, w.data+"/file", noise(1, 1000))
+	w.take("earlier")
+	w.damage(noise(1, 1000))
+
+	_, err := w.Take(t.Context(), &skeinv1.DirectorySnapshotStart{Set: w.set, Id: "s", Verify: true}, nil)
+	must(t, err)
+	w.pass(0)
+	wantEqual(t, "snapshots", w.stored(), []string{"earlier", "s"})
+
+	write(t, w.data+"/file", "bad update")
+	w.revertTo("s", "r")
+	wantEqual(t, "file", read(t, w.data+"/file"), noise(1, 1000))
 }
 
 func TestDamagedCatalog(t *testing.T) {

@@ -40,6 +40,7 @@ func (s *Service) Sync(_ context.Context, req *skeinv1.SyncDirectoriesRequest) (
 		c.removeSnapshots(func(taken *snapshot) bool { return slices.Contains(req.GetDelete(), taken.ID) && !c.isProtected(taken) })
 		for _, taken := range c.Snapshots {
 			setUnlisted(&taken.Unlisted, slices.Contains(req.GetKeep(), taken.ID), now)
+			taken.Pinned = taken.Pinned || slices.Contains(req.GetPinned(), taken.ID)
 		}
 		for key, t := range c.Trees {
 			setUnlisted(&t.Unlisted, wanted[key], now)

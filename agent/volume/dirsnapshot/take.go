@@ -39,6 +39,7 @@ func (s *Service) Take(
 	}
 	t := &taking{job: s.newJob(ctx, set.GetNamespace()), start: start, await: await}
 	defer t.close()
+	t.verifies = start.GetVerify()
 	for _, d := range dirs {
 		if d.Problem == "" && d.same == nil {
 			t.add(d)

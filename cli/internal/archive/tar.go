@@ -305,6 +305,7 @@ func (u *unpacker) file(h *tar.Header, name string) error {
 		return err
 	}
 	if err := tarcopy.WriteFile(f, h, u.in); err != nil {
+		_ = u.root.Remove(name) // it must not pass for the whole file; err has the cause
 		return err
 	}
 	return tarcopy.SetModTime(u.root, name, h.ModTime)

@@ -82,6 +82,23 @@ func TestPackProcFile(t *testing.T) {
 	}
 }
 
+func TestUnpackRemovesIncompleteFile(t *testing.T) {
+	const header = 512
+	dir := t.TempDir()
+	if err := os.Mkdir(filepath.Join(dir, "d"), 0o750); err != nil {
+		t.Fatal(err)
+	}
+
+	_, _, err := Unpack(bytes.NewReader(containerArchive(t)[:header+2]), "/d", dir, nil)
+
+	if !errors.Is(err, io.ErrUnexpectedEOF) {
+		t.Errorf("Unpack returned %v, want an unexpected end", err)
+	}
+	if _, err := os.Stat(filepath.Join(dir, "d", "a")); !errors.Is(err, os.ErrNotExist) {
+		t.Errorf("the incomplete file remains: %v", err)
+	}
+}
+
 func TestUnpackHardLinks(t *testing.T) {
 	dir := t.TempDir()
 	to := filepath.Join(dir, "d")

@@ -261,6 +261,9 @@ type SyncDirectoriesRequest struct {
 	// The requests of reverts that have failed. The callee abandons them at once, whereas one that is merely
 	// missing from reverts may be newer than this message.
 	FailedReverts []string `protobuf:"bytes,5,rep,name=failed_reverts,json=failedReverts,proto3" json:"failed_reverts,omitempty"`
+	// The IDs of the snapshots that a user keeps. Like those that a revert has set aside, they never yield their
+	// space to another snapshot.
+	Pinned        []string `protobuf:"bytes,6,rep,name=pinned,proto3" json:"pinned,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -326,6 +329,13 @@ func (x *SyncDirectoriesRequest) GetReverts() []string {
 func (x *SyncDirectoriesRequest) GetFailedReverts() []string {
 	if x != nil {
 		return x.FailedReverts
+	}
+	return nil
+}
+
+func (x *SyncDirectoriesRequest) GetPinned() []string {
+	if x != nil {
+		return x.Pinned
 	}
 	return nil
 }
@@ -553,6 +563,7 @@ type DirectorySnapshotStart struct {
 	Stopped       bool                   `protobuf:"varint,3,opt,name=stopped,proto3" json:"stopped,omitempty"` // no Pod of the namespace writes to the real directories, so there are neither hooks nor a freeze
 	Joint         bool                   `protobuf:"varint,4,opt,name=joint,proto3" json:"joint,omitempty"`
 	MaxPauseMs    int64                  `protobuf:"varint,5,opt,name=max_pause_ms,json=maxPauseMs,proto3" json:"max_pause_ms,omitempty"`
+	Verify        bool                   `protobuf:"varint,6,opt,name=verify,proto3" json:"verify,omitempty"` // first read the stored blocks, so that damaged ones are stored again
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -620,6 +631,13 @@ func (x *DirectorySnapshotStart) GetMaxPauseMs() int64 {
 		return x.MaxPauseMs
 	}
 	return 0
+}
+
+func (x *DirectorySnapshotStart) GetVerify() bool {
+	if x != nil {
+		return x.Verify
+	}
+	return false
 }
 
 type TakeDirectorySnapshotResponse struct {
@@ -1129,13 +1147,14 @@ const file_skein_v1_directorysnapshot_proto_rawDesc = "" +
 	"\aproblem\x18\x02 \x01(\tR\aproblem\x12\x14\n" +
 	"\x05quiet\x18\x03 \x01(\bR\x05quiet\x12\x16\n" +
 	"\x06shared\x18\x04 \x01(\bR\x06shared\x12\x14\n" +
-	"\x05bytes\x18\x05 \x01(\x03R\x05bytes\"\xb3\x01\n" +
+	"\x05bytes\x18\x05 \x01(\x03R\x05bytes\"\xcb\x01\n" +
 	"\x16SyncDirectoriesRequest\x12,\n" +
 	"\x05bases\x18\x01 \x03(\v2\x16.skein.v1.DirectorySetR\x05bases\x12\x12\n" +
 	"\x04keep\x18\x02 \x03(\tR\x04keep\x12\x16\n" +
 	"\x06delete\x18\x03 \x03(\tR\x06delete\x12\x18\n" +
 	"\areverts\x18\x04 \x03(\tR\areverts\x12%\n" +
-	"\x0efailed_reverts\x18\x05 \x03(\tR\rfailedReverts\"\x9e\x01\n" +
+	"\x0efailed_reverts\x18\x05 \x03(\tR\rfailedReverts\x12\x16\n" +
+	"\x06pinned\x18\x06 \x03(\tR\x06pinned\"\x9e\x01\n" +
 	"\x17SyncDirectoriesResponse\x12.\n" +
 	"\x05bases\x18\x01 \x03(\v2\x18.skein.v1.DirectoryBasesR\x05bases\x12?\n" +
 	"\tsnapshots\x18\x02 \x03(\v2!.skein.v1.StoredDirectorySnapshotR\tsnapshots\x12\x12\n" +
@@ -1148,14 +1167,15 @@ const file_skein_v1_directorysnapshot_proto_rawDesc = "" +
 	"\vdirectories\x18\x02 \x03(\tR\vdirectories\x12\x12\n" +
 	"\x04loss\x18\x03 \x01(\tR\x04loss\"V\n" +
 	"\x1cTakeDirectorySnapshotRequest\x126\n" +
-	"\x05start\x18\x01 \x01(\v2 .skein.v1.DirectorySnapshotStartR\x05start\"\xa4\x01\n" +
+	"\x05start\x18\x01 \x01(\v2 .skein.v1.DirectorySnapshotStartR\x05start\"\xbc\x01\n" +
 	"\x16DirectorySnapshotStart\x12(\n" +
 	"\x03set\x18\x01 \x01(\v2\x16.skein.v1.DirectorySetR\x03set\x12\x0e\n" +
 	"\x02id\x18\x02 \x01(\tR\x02id\x12\x18\n" +
 	"\astopped\x18\x03 \x01(\bR\astopped\x12\x14\n" +
 	"\x05joint\x18\x04 \x01(\bR\x05joint\x12 \n" +
 	"\fmax_pause_ms\x18\x05 \x01(\x03R\n" +
-	"maxPauseMs\"|\n" +
+	"maxPauseMs\x12\x16\n" +
+	"\x06verify\x18\x06 \x01(\bR\x06verify\"|\n" +
 	"\x1dTakeDirectorySnapshotResponse\x12)\n" +
 	"\x04step\x18\x01 \x01(\x0e2\x15.skein.v1.CaptureStepR\x04step\x120\n" +
 	"\x05taken\x18\x02 \x01(\v2\x1a.skein.v1.TakenDirectoriesR\x05taken\"O\n" +

@@ -7,8 +7,11 @@ import (
 	"slices"
 	"time"
 
+	corev1 "k8s.io/api/core/v1"
+
 	"github.com/skein-dev/skein/agent/leader/directories"
 	"github.com/skein-dev/skein/agent/leader/releases/history"
+	"github.com/skein-dev/skein/agent/leader/releases/plan"
 	"github.com/skein-dev/skein/agent/object/directory"
 	"github.com/skein-dev/skein/agent/object/release"
 	"github.com/skein-dev/skein/agent/object/storage"
@@ -78,6 +81,7 @@ func (c *Controller) takeDirectories(ctx context.Context, h *history.Copy, r *re
 		return false, nil
 	}
 
+	var warnings []string
 	result := r.Data.Directories
 	if j.err != nil {
 		result.State = storage.ClaimFailed
@@ -85,6 +89,7 @@ func (c *Controller) takeDirectories(ctx context.Context, h *history.Copy, r *re
 	} else {
 		result.State = storage.ClaimSaved
 		result.Snapshot = j.snapshot.ID
+		warnings = warnUnsaved(h, j.snapshot, result.Reported)
 	}
 	if j.claims != nil {
 		r.Data.Claims = j.claims
@@ -96,10 +101,33 @@ func (c *Controller) takeDirectories(ctx context.Context, h *history.Copy, r *re
 	} else {
 		err = c.recordSnapshots(ctx, h, r)
 	}
-	if err == nil {
-		delete(c.jobs, h.Key())
+	if err != nil {
+		return true, err
 	}
-	return true, err
+
+	delete(c.jobs, h.Key())
+	for _, warning := range warnings {
+		c.histories.Event(h, corev1.EventTypeWarning, "SnapshotSkipped", warning)
+	}
+	return true, nil
+}
+
+// warnUnsaved adds the directories that a snapshot lacks to the result of its release, unless the plan has
+// reported them. It returns the new warnings.
+func warnUnsaved(h *history.Copy, snapshot *directory.Snapshot, reported []string) (warnings []string) {
+	for _, m := range snapshot.Members {
+		if m.Problem != "" && !m.Quiet && !slices.Contains(reported, m.Name) {
+			warnings = append(warnings, plan.Clip(m.Label+" got no snapshot, so an undo of this release cannot return it: "+m.Problem))
+		}
+	}
+
+	switch {
+	case h.Trial.Active():
+		h.Trial.Warnings = append(h.Trial.Warnings, warnings...)
+	case h.Run.Active():
+		h.Run.Warnings = append(h.Run.Warnings, warnings...)
+	}
+	return warnings
 }
 
 // directoryTimeout returns how long a release waits for the snapshot of its directories.
@@ -123,6 +151,7 @@ func (c *Controller) startJob(ctx context.Context, h *history.Copy, r *release.R
 		Namespace: h.Namespace, Directories: data.Directories.Names, Name: snapshotName(h, r),
 		Reason: storage.SnapshotBeforeRelease, Request: data.Request, Stopped: data.AfterStop,
 	}
+	req.Verify = h.Head().Origin == release.ByUpdate && !data.AfterStop // a trial has done so while the project served
 	var claims []string
 	if !data.AfterStop {
 		for _, claim := range data.In(storage.ClaimPending) {

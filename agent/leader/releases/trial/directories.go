@@ -30,7 +30,9 @@ func (p *planner) requestDirectories(data *release.Data) {
 	if len(p.t.Directories) == 0 {
 		return
 	}
-	data.Directories = &release.DirectoryData{Names: p.t.Directories, State: storage.ClaimPending, Background: len(p.h.Run.Files) == 0}
+	data.Directories = &release.DirectoryData{
+		Names: p.t.Directories, Reported: p.t.ReportedDirectories, State: storage.ClaimPending, Background: len(p.h.Run.Files) == 0,
+	}
 }
 
 // directories returns the state of that request, or nil.
