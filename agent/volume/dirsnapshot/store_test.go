@@ -316,13 +316,11 @@ func TestPinnedSnapshotsYieldOnlyToProduction(t *testing.T) {
 	wantError(t, err, "its present state cannot be set aside")
 	wantEqual(t, "snapshots after a revert without room", w.stored(), []string{"0", "before-r", "3", "4"})
 
-	fill(t, w.dataDir)
-	w.pass(pollInterval)
-	wantEqual(t, "snapshots on a full disk", w.stored(), []string{"0", "before-r"})
-
-	write(t, w.dataDir+"/image", noise(9, 3*megabyte))
-	w.pass(pollInterval)
-	wantEqual(t, "snapshots once it fills again", w.stored(), []string{"before-r"})
+	for i, want := range [][]string{{"0", "before-r", "4"}, {"0", "before-r"}, {"before-r"}} {
+		write(t, fmt.Sprint(w.dataDir, "/image", i), noise(9, 3*megabyte))
+		w.pass(pollInterval)
+		wantEqual(t, fmt.Sprint("snapshots after image ", i), w.stored(), want)
+	}
 }
 
 func TestNothingYieldsToADirectoryThatCannotFit(t *testing.T) {
