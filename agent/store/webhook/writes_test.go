@@ -25,6 +25,7 @@ import (
 	"github.com/skein-dev/skein/agent/auth/audit"
 	"github.com/skein-dev/skein/agent/leader/autoscale"
 	"github.com/skein-dev/skein/agent/leader/controller"
+	"github.com/skein-dev/skein/agent/leader/directories"
 	"github.com/skein-dev/skein/agent/leader/releases"
 	"github.com/skein-dev/skein/agent/leader/releases/history"
 	"github.com/skein-dev/skein/agent/leader/releases/observe"
@@ -348,7 +349,7 @@ func TestRulesHoldForEveryWayToWrite(t *testing.T) {
 var withoutRow = map[string]string{
 	"they store nothing": `Version ReviewAccess ExplainFields ListCustomKinds Get Watch Describe Explain Await RolloutStatus RolloutHistory Top
 		UsageHistory Status Doctor PredictFailover CheckSurvival ListRouters CheckSites RouterLogs Logs ListVolumes SaveVolume VerifyBackup GetBackupProgress GetRestoreProgress ListBackups ListImages ListTokens
-		AuditLog SaveSnapshot ReadSnapshot UploadFiles CheckFiles ExportCluster ExportClusterBlocks SurveyHostPaths ExportImage GetBackupSecret ListBackupSchedules
+		AuditLog SaveSnapshot ReadSnapshot ListSnapshotFiles UploadFiles CheckFiles ExportCluster ExportClusterBlocks SurveyHostPaths ExportImage GetBackupSecret ListBackupSchedules
 		ListNotifications ListZones TestNotificationTarget RemoveRemains ListHosts GetOperation GetFillProgress UploadPackage ListReleases AwaitUndo WatchRelease
 		PlanPathMove ListUnknownVolumes ListShownWarnings GetProjectNetwork ListForeignClients ExplainVisitor
 		PrepareBackupDestination LocateBackupDirectory`,
@@ -452,11 +453,16 @@ func TestWebhooksGuardRelease(t *testing.T) {
 		Consensus: soleWriter{a.Consensus}, Now: time.Now, UID: rand.Text, Sealer: a.Backend.Cfg.Sealer,
 	}, slog.New(slog.DiscardHandler))
 	defer term.Close()
-	a.Backend.Cfg.Releases = releaseLeader{releases.New(term, releases.Config{Objects: func() *store.Store { return a.Backend.Store }})}
+	a.Backend.Cfg.Releases = a.newReleaseLeader(term)
 
 	a.register("Validating", "no", "configmaps", "", deny)
 	req := &skeinv1.SubmitReleaseRequest{Id: rand.Text(), Base: "none", Apply: &skeinv1.ApplyRequest{Namespace: "old", Manifest: []byte(manifest)}}
 	wantError(t, apitest.ErrorOf(rpc.NewRolloutServiceClient(a.conn).SubmitRelease(a.ctx, req)), "not today")
+}
+
+func (a *admin) newReleaseLeader(term *controller.Term) releaseLeader {
+	cfg := releases.Config{Directories: directories.New(term, nil, nil), Objects: func() *store.Store { return a.Backend.Store }}
+	return releaseLeader{releases.New(term, cfg)}
 }
 
 func TestWebhooksGuardUndo(t *testing.T) {
@@ -474,7 +480,7 @@ func TestWebhooksGuardUndo(t *testing.T) {
 				Consensus: soleWriter{a.Consensus}, Now: time.Now, UID: rand.Text, Sealer: a.Backend.Cfg.Sealer,
 			}, slog.New(slog.DiscardHandler))
 			defer term.Close()
-			a.Backend.Cfg.Releases = releaseLeader{releases.New(term, releases.Config{Objects: func() *store.Store { return a.Backend.Store }})}
+			a.Backend.Cfg.Releases = a.newReleaseLeader(term)
 			rollouts := rpc.NewRolloutServiceClient(a.conn)
 
 			// Each version is found running, and becomes a release.
