@@ -269,10 +269,10 @@ func (w *worker) dropTree(ctx context.Context, key string, pace func()) error {
 
 func (w *worker) verifyTree(ctx context.Context, key string, pace func()) error {
 	store, err := w.openPacks(key)
-	defer store.Close()
 	if err != nil {
 		return err
 	}
+	defer store.Close()
 	return w.verify(ctx, key, store, pace)
 }
 

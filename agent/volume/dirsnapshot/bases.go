@@ -130,12 +130,9 @@ func (s *Service) refresh(ctx context.Context, key string, b *base, pace func())
 	t := s.records.read().Trees[key]
 	isFirst := t == nil || !t.Measured
 
-	m, refused, err := s.readBase(replication.WithPace(ctx, pace), b, pace)
+	m, refused := s.examineBase(replication.WithPace(ctx, pace), b, pace)
 	if ctx.Err() != nil {
 		return context.Cause(ctx)
-	}
-	if err != nil {
-		m = &member{Name: b.set.GetDirectories()[b.number].GetName(), Problem: validText(err)}
 	}
 
 	delay := refreshInterval
@@ -148,6 +145,15 @@ func (s *Service) refresh(ctx context.Context, key string, b *base, pace func())
 	}
 	s.noteResult(key, m.result(), delay)
 	return nil
+}
+
+// examineBase is like readBase, but reports a failure as the member's problem.
+func (s *Service) examineBase(ctx context.Context, b *base, pace func()) (*member, *refusal) {
+	m, refused, err := s.readBase(ctx, b, pace)
+	if err != nil {
+		m = &member{Name: b.set.GetDirectories()[b.number].GetName(), Problem: validText(err)}
+	}
+	return m, refused
 }
 
 func (s *Service) readBase(ctx context.Context, b *base, pace func()) (*member, *refusal, error) {

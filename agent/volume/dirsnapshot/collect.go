@@ -22,10 +22,10 @@ func (s *Service) tidy(ctx context.Context, key string, tight bool, pace func())
 	}
 
 	store, err := s.openPacks(key)
-	defer store.Close()
 	if err != nil {
 		return err
 	}
+	defer store.Close()
 	return s.collect(ctx, key, store, tight, pace)
 }
 

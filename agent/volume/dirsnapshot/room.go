@@ -149,10 +149,10 @@ func (j *job) mayEvict(s *snapshot) bool { return !s.Pinned || j.maxUsed == maxU
 // the next verification deletes it.
 func (j *job) retained(c *catalog, key string, since *replication.Baseline) (bytes int64) {
 	store, err := j.openPacks(key)
-	defer store.Close()
 	if err != nil {
 		return packs.Size(j.treeDir(key))
 	}
+	defer store.Close()
 
 	var seen blocks.Index[struct{}]
 	add := func(index *replication.Baseline) {
