@@ -130,11 +130,20 @@ func (s *Service) refresh(ctx context.Context, key string, b *base, pace func())
 	t := s.records.read().Trees[key]
 	isFirst := t == nil || !t.Measured
 
-	m, refused := s.examineBase(replication.WithPace(ctx, pace), b, pace)
+	m, refused, err := s.readBase(replication.WithPace(ctx, pace), b, pace)
 	if ctx.Err() != nil {
 		return context.Cause(ctx)
 	}
+	if err != nil {
+		m = &member{Name: b.set.GetDirectories()[b.number].GetName(), Problem: validText(err)}
+	}
 
+	s.noteRefresh(key, m, refused, isFirst)
+	return nil
+}
+
+// noteRefresh records the result of a refresh, and schedules the next one. refused may be nil.
+func (s *Service) noteRefresh(key string, m *member, refused *refusal, isFirst bool) {
 	delay := refreshInterval
 	switch {
 	case refused != nil && refused.needsEviction:
@@ -144,16 +153,6 @@ func (s *Service) refresh(ctx context.Context, key string, b *base, pace func())
 		delay = recheckInterval
 	}
 	s.noteResult(key, m.result(), delay)
-	return nil
-}
-
-// examineBase is like readBase, but reports a failure as the member's problem.
-func (s *Service) examineBase(ctx context.Context, b *base, pace func()) (*member, *refusal) {
-	m, refused, err := s.readBase(ctx, b, pace)
-	if err != nil {
-		m = &member{Name: b.set.GetDirectories()[b.number].GetName(), Problem: validText(err)}
-	}
-	return m, refused
 }
 
 func (s *Service) readBase(ctx context.Context, b *base, pace func()) (*member, *refusal, error) {
