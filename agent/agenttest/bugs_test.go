@@ -228,6 +228,9 @@ var bugs = []bug{
 		"agent/leader/releases/trial/next.go", "	if p.t.Repeated() {\n",
 		"	if BUG && p.t.Repeated() && p.t.Term != p.seen.Term {\n		p.t.Phase = release.TrialStarting\n	}\n	if p.t.Repeated() {\n",
 	}}},
+	{name: "releases: an aborted trial starts a version that was rolled back", releases: true, seed: 218, edits: []edit{{
+		"agent/leader/releases/history/trial.go", "in.Unchanged = true\n", "in.Unchanged = !BUG\n",
+	}}},
 	{name: "releases: directories: a second run does not wait for their snapshot", releases: true, seed: 9, edits: []edit{{
 		"agent/leader/releases/trial/repeat.go", "p.hasDirectories()", "(BUG || p.hasDirectories())",
 	}}},

@@ -61,6 +61,7 @@ func (c *Catalog) addLiveObjects(h *Copy, actions trial.Actions) error {
 // restart adds the run that starts the unchanged services after an abort.
 func (c *Catalog) restart(h *Copy, in plan.Input) error {
 	in.Desired = in.Live
+	in.Unchanged = true
 	in.Dependencies = plan.RecordedGraph(h.Head(), in.Live)
 
 	run := plan.Compile(in)

@@ -29,6 +29,7 @@ type Input struct {
 	Undo          bool
 	Stopped       bool // all Pods have been stopped
 	Held          bool // the live objects may be older than the data
+	Unchanged     bool // the run only starts what ran before, so a service that was rolled back stays so
 }
 
 type compiler struct {
@@ -55,7 +56,7 @@ func Compile(in Input) *release.Run {
 	if in.Undo {
 		c.alignSharers()
 	}
-	if !in.Undo || in.Held {
+	if retries := !in.Undo || in.Held; retries && !in.Unchanged {
 		c.retryRollbacks()
 	}
 	return c.run
