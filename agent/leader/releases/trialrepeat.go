@@ -6,6 +6,8 @@ import (
 	"slices"
 	"time"
 
+	batchv1 "k8s.io/api/batch/v1"
+
 	"github.com/skein-dev/skein/agent/leader/cache"
 	"github.com/skein-dev/skein/agent/leader/releases/history"
 	"github.com/skein-dev/skein/agent/leader/releases/observe"
@@ -139,9 +141,30 @@ func (r *trialRunner) resetRehearsal(ctx context.Context, h *history.Copy) (tria
 	return progressOf(ctx, running, err)
 }
 
+// resetFailed prepares the resumption of a second run.
+func (r *trialRunner) resetFailed(ctx context.Context, h *history.Copy) (result trial.Result, err error) {
+	result.Running, err = r.resetJobs(ctx, h, release.Failed)
+	if err != nil {
+		return result, err
+	}
+
+	for _, step := range h.Run.Select(isNewJob) {
+		obj, err := r.observer.Get(observe.KeyOf(h.Namespace, step.Workload))
+		if err != nil {
+			return result, err
+		}
+		if job, ok := obj.(*batchv1.Job); ok && plan.OutcomeOf(job) != release.Succeeded && job.Status.Active+job.Status.Failed > 0 {
+			result.HasJob = true
+		}
+	}
+	return result, nil
+}
+
+func isNewJob(s *release.Step) bool { return s.IsJob() && s.NewProgram }
+
 // resetJobs resets the Jobs that the trial has created, and that have one of the outcomes.
 func (r *trialRunner) resetJobs(ctx context.Context, h *history.Copy, outcomes ...release.Outcome) (running string, _ error) {
-	for _, step := range h.Run.Select(func(s *release.Step) bool { return s.IsJob() && s.NewProgram }) {
+	for _, step := range h.Run.Select(isNewJob) {
 		key := observe.KeyOf(h.Namespace, step.Workload)
 		job, err := r.observer.Get(key)
 		if err != nil {

@@ -71,7 +71,7 @@ func (r *trialRunner) perform(ctx context.Context, h *history.Copy, a trial.Acti
 	case trial.Reset:
 		result, err = r.resetRehearsal(ctx, h)
 	case trial.ResetFailed:
-		result.Running, err = r.resetJobs(ctx, h, release.Failed)
+		result, err = r.resetFailed(ctx, h)
 	default:
 		err = fmt.Errorf("unknown task %q", a.Task)
 	}

@@ -48,6 +48,7 @@ func describe(before, h *release.History, a Actions) string {
 	add(t.Phase != old.Phase, "to ", t.Phase)
 	add(t.Overlaid != old.Overlaid, "overlaid ", t.Overlaid)
 	add(t.Resuming != old.Resuming, "resuming ", t.Resuming)
+	add(t.Term == "", "still interrupted")
 	add(t.Problem.Recurs(), "recurs")
 	add(t.Problem != nil && t.Problem.NoSnapshot, "ask")
 	add(h.Run.Active() && !before.Run.Active(), "run again")
@@ -241,6 +242,7 @@ func TestNext(t *testing.T) {
 			{results{Judge: failed, ReadLog: {}}, []given{newTerm, recovered}, "failed, stuck, wait [judge]"},
 			{results{ResetFailed: busy}, []given{resuming}, "wait [reset failed]"},
 			{results{ResetFailed: {}}, []given{resuming}, "resuming false"},
+			{results{ResetFailed: {HasJob: true}}, []given{resuming}, "resuming false, still interrupted"},
 			{nil, []given{stuck}, "do judge, for 1m0s"},
 			{nil, []given{stuck, undoing}, "wait []"},
 			{nil, []given{stuck, takenDown}, "open"},

@@ -55,6 +55,7 @@ type Result struct {
 	Running string   // a Pod or a claim for which a stop, a revert or a reset is waiting
 	Log     []string // ReadLog
 	Discard bool     // PlanRevert: there is no room for the newer data
+	HasJob  bool     // ResetFailed: a Job of the release has begun, and has not finished
 }
 
 // Observed is the state of a project and its cluster at one moment.

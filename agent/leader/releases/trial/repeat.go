@@ -156,6 +156,9 @@ func (p *planner) resetFailed() {
 	case !done:
 	case result.Running == "", p.isLate(): // a Job that is not reset fails the run again
 		p.t.Resuming = false
+		if result.HasJob { // it may have restarted before its database, so its failure counts as the interruption's
+			p.t.Term = ""
+		}
 	default:
 		p.actions.Delay = pollInterval
 	}
