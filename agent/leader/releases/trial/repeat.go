@@ -156,7 +156,9 @@ func (p *planner) resetFailed() {
 	case !done:
 	case result.Running == "", p.isLate(): // a Job that is not reset fails the run again
 		p.t.Resuming = false
-		if result.HasJob { // it may have restarted before its database, so its failure counts as the interruption's
+
+		// The Job may have restarted before its database. Without a term, the next failure also counts as an interruption.
+		if result.HasJob {
 			p.t.Term = ""
 		}
 	default:
