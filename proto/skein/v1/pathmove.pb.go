@@ -102,7 +102,7 @@ func (x *MovePathsRequest) GetTimeoutMs() int64 {
 type PathMovePlan struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Paths         []*PlannedPath         `protobuf:"bytes,1,rep,name=paths,proto3" json:"paths,omitempty"`
-	Services      []string               `protobuf:"bytes,2,rep,name=services,proto3" json:"services,omitempty"` // that are stopped until all paths are copied
+	Services      []string               `protobuf:"bytes,2,rep,name=services,proto3" json:"services,omitempty"` // that stop or restart
 	Notes         []string               `protobuf:"bytes,3,rep,name=notes,proto3" json:"notes,omitempty"`       // for the user
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -163,7 +163,8 @@ type PlannedPath struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Path          string                 `protobuf:"bytes,1,opt,name=path,proto3" json:"path,omitempty"`
 	Claim         string                 `protobuf:"bytes,2,opt,name=claim,proto3" json:"claim,omitempty"`
-	Bytes         int64                  `protobuf:"varint,3,opt,name=bytes,proto3" json:"bytes,omitempty"` // 0 if the size of a claim's data is unknown
+	Bytes         int64                  `protobuf:"varint,3,opt,name=bytes,proto3" json:"bytes,omitempty"`  // 0 if the size of a claim's data is unknown
+	Secret        string                 `protobuf:"bytes,4,opt,name=secret,proto3" json:"secret,omitempty"` // set instead of claim for small read-only files, which stay where they are
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -219,13 +220,23 @@ func (x *PlannedPath) GetBytes() int64 {
 	return 0
 }
 
+func (x *PlannedPath) GetSecret() string {
+	if x != nil {
+		return x.Secret
+	}
+	return ""
+}
+
 type InspectPathRequest struct {
 	state     protoimpl.MessageState `protogen:"open.v1"`
 	Namespace string                 `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"`
 	Path      string                 `protobuf:"bytes,2,opt,name=path,proto3" json:"path,omitempty"`
 	// Other host paths, which must not share files with it, and a description of each one's user.
-	Others        map[string]string `protobuf:"bytes,3,rep,name=others,proto3" json:"others,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
-	Back          bool              `protobuf:"varint,4,opt,name=back,proto3" json:"back,omitempty"` // its data is in a volume, so it need not exist
+	Others map[string]string `protobuf:"bytes,3,rep,name=others,proto3" json:"others,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	Back   bool              `protobuf:"varint,4,opt,name=back,proto3" json:"back,omitempty"` // its data is in a volume, so it need not exist
+	// Read the path's files if they fit in a Secret. They may then be shared with the others.
+	Upload        bool     `protobuf:"varint,5,opt,name=upload,proto3" json:"upload,omitempty"`
+	Written       []string `protobuf:"bytes,6,rep,name=written,proto3" json:"written,omitempty"` // host paths that containers can write to, whose files are never uploaded
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -288,12 +299,27 @@ func (x *InspectPathRequest) GetBack() bool {
 	return false
 }
 
+func (x *InspectPathRequest) GetUpload() bool {
+	if x != nil {
+		return x.Upload
+	}
+	return false
+}
+
+func (x *InspectPathRequest) GetWritten() []string {
+	if x != nil {
+		return x.Written
+	}
+	return nil
+}
+
 type InspectPathResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	File          bool                   `protobuf:"varint,1,opt,name=file,proto3" json:"file,omitempty"`
 	Bytes         int64                  `protobuf:"varint,2,opt,name=bytes,proto3" json:"bytes,omitempty"`
 	RealPath      string                 `protobuf:"bytes,3,opt,name=real_path,json=realPath,proto3" json:"real_path,omitempty"`     // without symbolic links
 	FreeBytes     int64                  `protobuf:"varint,4,opt,name=free_bytes,json=freeBytes,proto3" json:"free_bytes,omitempty"` // on its file system; only for a move back
+	Upload        []byte                 `protobuf:"bytes,5,opt,name=upload,proto3" json:"upload,omitempty"`                         // the content of the Secret, if it was requested and the files fit
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -354,6 +380,13 @@ func (x *InspectPathResponse) GetFreeBytes() int64 {
 		return x.FreeBytes
 	}
 	return 0
+}
+
+func (x *InspectPathResponse) GetUpload() []byte {
+	if x != nil {
+		return x.Upload
+	}
+	return nil
 }
 
 // A PathStep identifies the work on one path in one phase of a move.
@@ -481,7 +514,8 @@ type CopyPathResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	BytesRead     int64                  `protobuf:"varint,1,opt,name=bytes_read,json=bytesRead,proto3" json:"bytes_read,omitempty"`
 	BytesTotal    int64                  `protobuf:"varint,2,opt,name=bytes_total,json=bytesTotal,proto3" json:"bytes_total,omitempty"`
-	Filled        *FilledVolume          `protobuf:"bytes,3,opt,name=filled,proto3" json:"filled,omitempty"` // set in the last message
+	Filled        *FilledVolume          `protobuf:"bytes,3,opt,name=filled,proto3" json:"filled,omitempty"`                      // set in the last message
+	CaughtUp      bool                   `protobuf:"varint,4,opt,name=caught_up,json=caughtUp,proto3" json:"caught_up,omitempty"` // little is left to copy, so the services may stop
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -535,6 +569,13 @@ func (x *CopyPathResponse) GetFilled() *FilledVolume {
 		return x.Filled
 	}
 	return nil
+}
+
+func (x *CopyPathResponse) GetCaughtUp() bool {
+	if x != nil {
+		return x.CaughtUp
+	}
+	return false
 }
 
 type StagePathRequest struct {
@@ -648,25 +689,29 @@ const file_skein_v1_pathmove_proto_rawDesc = "" +
 	"\fPathMovePlan\x12+\n" +
 	"\x05paths\x18\x01 \x03(\v2\x15.skein.v1.PlannedPathR\x05paths\x12\x1a\n" +
 	"\bservices\x18\x02 \x03(\tR\bservices\x12\x14\n" +
-	"\x05notes\x18\x03 \x03(\tR\x05notes\"M\n" +
+	"\x05notes\x18\x03 \x03(\tR\x05notes\"e\n" +
 	"\vPlannedPath\x12\x12\n" +
 	"\x04path\x18\x01 \x01(\tR\x04path\x12\x14\n" +
 	"\x05claim\x18\x02 \x01(\tR\x05claim\x12\x14\n" +
-	"\x05bytes\x18\x03 \x01(\x03R\x05bytes\"\xd7\x01\n" +
+	"\x05bytes\x18\x03 \x01(\x03R\x05bytes\x12\x16\n" +
+	"\x06secret\x18\x04 \x01(\tR\x06secret\"\x89\x02\n" +
 	"\x12InspectPathRequest\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x12\n" +
 	"\x04path\x18\x02 \x01(\tR\x04path\x12@\n" +
 	"\x06others\x18\x03 \x03(\v2(.skein.v1.InspectPathRequest.OthersEntryR\x06others\x12\x12\n" +
-	"\x04back\x18\x04 \x01(\bR\x04back\x1a9\n" +
+	"\x04back\x18\x04 \x01(\bR\x04back\x12\x16\n" +
+	"\x06upload\x18\x05 \x01(\bR\x06upload\x12\x18\n" +
+	"\awritten\x18\x06 \x03(\tR\awritten\x1a9\n" +
 	"\vOthersEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"{\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\x93\x01\n" +
 	"\x13InspectPathResponse\x12\x12\n" +
 	"\x04file\x18\x01 \x01(\bR\x04file\x12\x14\n" +
 	"\x05bytes\x18\x02 \x01(\x03R\x05bytes\x12\x1b\n" +
 	"\treal_path\x18\x03 \x01(\tR\brealPath\x12\x1d\n" +
 	"\n" +
-	"free_bytes\x18\x04 \x01(\x03R\tfreeBytes\"f\n" +
+	"free_bytes\x18\x04 \x01(\x03R\tfreeBytes\x12\x16\n" +
+	"\x06upload\x18\x05 \x01(\fR\x06upload\"f\n" +
 	"\bPathStep\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x12\n" +
 	"\x04move\x18\x02 \x01(\tR\x04move\x12\x14\n" +
@@ -674,13 +719,14 @@ const file_skein_v1_pathmove_proto_rawDesc = "" +
 	"\x04path\x18\x04 \x01(\tR\x04path\"h\n" +
 	"\x0fCopyPathRequest\x12&\n" +
 	"\x04step\x18\x01 \x01(\v2\x12.skein.v1.PathStepR\x04step\x12-\n" +
-	"\x04fill\x18\x02 \x01(\v2\x19.skein.v1.FillVolumeStartR\x04fill\"\x82\x01\n" +
+	"\x04fill\x18\x02 \x01(\v2\x19.skein.v1.FillVolumeStartR\x04fill\"\x9f\x01\n" +
 	"\x10CopyPathResponse\x12\x1d\n" +
 	"\n" +
 	"bytes_read\x18\x01 \x01(\x03R\tbytesRead\x12\x1f\n" +
 	"\vbytes_total\x18\x02 \x01(\x03R\n" +
 	"bytesTotal\x12.\n" +
-	"\x06filled\x18\x03 \x01(\v2\x16.skein.v1.FilledVolumeR\x06filled\"P\n" +
+	"\x06filled\x18\x03 \x01(\v2\x16.skein.v1.FilledVolumeR\x06filled\x12\x1b\n" +
+	"\tcaught_up\x18\x04 \x01(\bR\bcaughtUp\"P\n" +
 	"\x10StagePathRequest\x12&\n" +
 	"\x04step\x18\x01 \x01(\v2\x12.skein.v1.PathStepR\x04step\x12\x14\n" +
 	"\x05chunk\x18\x02 \x01(\fR\x05chunk\"*\n" +

@@ -221,7 +221,8 @@ var (
 type PathMovePeerServiceClient interface {
 	// InspectPath fails if a path cannot be moved. It changes nothing.
 	InspectPath(context.Context, *v1.InspectPathRequest) (*v1.InspectPathResponse, error)
-	// CopyPath renames a path and creates a volume from its files.
+	// CopyPath creates a volume from the files of a path. It renames the path and copies the last changes
+	// in the phase Copying, for which a step of an earlier phase waits.
 	CopyPath(context.Context, *v1.CopyPathRequest) (PathMovePeerServiceCopyPathClientStream, error)
 	// StagePath unpacks the archive of a volume beside its path.
 	StagePath(context.Context) (PathMovePeerServiceStagePathClientStream, error)
@@ -290,7 +291,8 @@ func (s PathMovePeerServiceStagePathClientStream) CloseAndReceive() (*v1.SettleP
 type PathMovePeerServiceHandler interface {
 	// InspectPath fails if a path cannot be moved. It changes nothing.
 	InspectPath(context.Context, *v1.InspectPathRequest) (*v1.InspectPathResponse, error)
-	// CopyPath renames a path and creates a volume from its files.
+	// CopyPath creates a volume from the files of a path. It renames the path and copies the last changes
+	// in the phase Copying, for which a step of an earlier phase waits.
 	CopyPath(context.Context, *v1.CopyPathRequest, PathMovePeerServiceCopyPathServerStream) error
 	// StagePath unpacks the archive of a volume beside its path.
 	StagePath(context.Context, PathMovePeerServiceStagePathServerStream) (*v1.SettlePathResponse, error)
