@@ -3,6 +3,7 @@
 package labtest
 
 import (
+	"flag"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -18,6 +19,18 @@ const (
 	moveInCommand  = "skein apply --from-docker --yes"
 	moveOutCommand = "skein down --to-docker --yes"
 )
+
+var imageStore = flag.String("image-store", "overlay2", "Docker's image store: overlay2, or containerd with the newest Docker")
+
+// dockerHostsImage returns the root file system of the hosts that have the selected image store.
+func dockerHostsImage(t *testing.T) string {
+	t.Helper()
+	image := map[string]string{"overlay2": "docker-hosts", "containerd": "docker-hosts-newest"}[*imageStore]
+	if image == "" {
+		t.Fatalf("unknown image store %q", *imageStore)
+	}
+	return "../../../.cache/" + image
+}
 
 // dockerServer is the host h1, on which Docker runs projects of agent/lab/hosts/docker/stacks. They
 // are stored in /srv/stacks.
@@ -35,7 +48,7 @@ type dockerServerOptions struct {
 // startDockerServer starts the projects in Docker, and creates a cluster on the same host.
 func startDockerServer(t *testing.T, o dockerServerOptions) *dockerServer {
 	t.Helper()
-	flags := []string{"--image", "../../../.cache/docker-hosts"}
+	flags := []string{"--image", dockerHostsImage(t)}
 	if o.disk != "" {
 		flags = append(flags, "--disk", o.disk)
 	}
