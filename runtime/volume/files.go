@@ -16,7 +16,7 @@ import (
 	"github.com/skein-dev/skein/internal/storage/atomicfile"
 )
 
-// File is a small file in a file volume.
+// File is a small file or a directory in a file volume.
 type File struct {
 	Path string // relative to the volume, without ".."
 	Data []byte
@@ -96,6 +96,13 @@ func writeFiles(dir string, files []File, owner Owner) error {
 			return fmt.Errorf("%q is not a valid path within a volume", f.Path)
 		}
 		path := filepath.Join(dir, f.Path)
+		if f.Mode.IsDir() {
+			if err := os.MkdirAll(path, 0o755); err != nil {
+				return err
+			}
+			continue
+		}
+
 		if err := os.MkdirAll(filepath.Dir(path), 0o755); err != nil {
 			return err
 		}

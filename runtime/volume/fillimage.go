@@ -30,12 +30,19 @@ type ImageFiller func(dir string, room int64, pace func() error) error
 // FillImage is like Fill, but stages the image of a thin mirrored volume with a device of the given
 // size. It returns the disk space of that image.
 func (s *Store) FillImage(ctx context.Context, id string, size int64, fill ImageFiller) (allocated int64, err error) {
+	return s.fillImage(ctx, id, size, &imageSums{}, fill)
+}
+
+// fillImage lets fill store sums ahead.
+func (s *Store) fillImage(ctx context.Context, id string, size int64, sums *imageSums, fill ImageFiller) (allocated int64, err error) {
 	started := false
 	err = s.Stage(id, func(image string) error {
 		if err := s.createSparse(image, size); err != nil {
 			return err
 		}
 
+		dir := mirror.Dir(filepath.Dir(image))
+		sums.staged.Disk = dir
 		err := blockdev.CreateImage(ctx, image, func(mount blockdev.Mount) error {
 			started = true
 			return s.fillMounted(mount, id, fill)
@@ -47,8 +54,7 @@ func (s *Store) FillImage(ctx context.Context, id string, size int64, fill Image
 			return err
 		}
 
-		dir := mirror.Dir(filepath.Dir(image))
-		if err := mirror.StoreSums(ctx, dir); err != nil {
+		if err := sums.store(ctx); err != nil {
 			return err
 		}
 		allocated, err = dir.Allocated()

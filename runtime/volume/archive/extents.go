@@ -2,6 +2,7 @@ package archive
 
 import (
 	"iter"
+	"slices"
 	"unsafe"
 
 	"golang.org/x/sys/unix"
@@ -71,6 +72,18 @@ func (m *extentMap) each(fd int, size int64, visit func(extent)) bool {
 		}
 	}
 	return true
+}
+
+// WrittenExtents returns where an open file on ext4 has its data. It returns nil if that is unknown.
+func WrittenExtents(fd int, size int64) []ext4.Extent {
+	var extents []ext4.Extent
+	known := new(extentMap).each(fd, size, func(e extent) {
+		extents = append(extents, ext4.Extent{Logical: e.logical, Physical: e.physical, Length: e.length, Unwritten: e.flags&extentUnwritten != 0})
+	})
+	if !known {
+		return nil
+	}
+	return slices.Collect(dataExtents(extents, size))
 }
 
 // dataExtents yields the written extents of a file, up to the end of its last block, and joins those

@@ -4,60 +4,106 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"sync"
+	"sync/atomic"
 
 	"github.com/skein-dev/skein/internal/storage/mirrorstate"
 	"github.com/skein-dev/skein/runtime/volume/mirror/sums"
 )
 
-// StoreSums stores the checksums of a durable ImageFile for Adopt, so that the volume is verified from
-// its first read on. The image must not change afterwards.
-func StoreSums(ctx context.Context, d Disk) error {
-	file, err := d.Open(ImageFile)
+// StagedSums stores the checksums of an ImageFile for Adopt, so that the volume is verified from its first
+// read on.
+type StagedSums struct {
+	Disk   Disk
+	summed map[int]bool // the regions with sums; nil before the first Store
+}
+
+// Store brings the sums up to date with the durable image, which must not change after the last call.
+// isCurrent reports whether the block at an offset is unchanged since the previous call.
+func (s *StagedSums) Store(ctx context.Context, isCurrent func(off int64) bool) error {
+	file, err := s.Disk.Open(ImageFile)
 	if err != nil {
 		return err
 	}
 	defer func() { _ = file.Close() }() // it was only read
 
-	seals, err := d.Open(bitmapFile)
+	seals, err := s.Disk.Open(bitmapFile)
 	if err != nil {
 		return err
 	}
 	defer func() { _ = seals.Close() }() // the Table syncs it
 
+	isFirst := s.summed == nil
+	if isFirst {
+		s.summed = map[int]bool{}
+	}
+
 	var writing sync.Mutex
+	var failure atomic.Pointer[error]
 	table, err := sums.Load(sums.Config{
-		OpenPages: func() (sums.File, error) { return d.Open(SumsFile) },
+		OpenPages: func() (sums.File, error) { return s.Disk.Open(SumsFile) },
 		Seals:     seals,
 		Writing:   &writing,
 		SyncImage: func() error { return nil },
-		Failed:    func(error) {}, // as after a crash, a scrub adds the sums that are not sealed
-	}, false)
+		Failed:    func(err error) { failure.Store(&err) },
+	}, !isFirst)
 	if err != nil {
 		return err
 	}
-	defer table.Close(true)
 
-	size := sumStart(file.Size())
-	buf := make([]byte, regionSize)
-	for next := file.NextData(0); next < size && ctx.Err() == nil; {
-		start := regionStart(int(next / regionSize))
-		data := buf[:min(regionSize, size-start)]
-		if _, err := file.ReadAt(data, start); err != nil {
-			return fmt.Errorf("read the image at offset %d: %w", start, err)
-		}
-		file.DropCache(start, regionSize)
-
+	err = s.read(ctx, file, isCurrent, func(off int64, data []byte) {
 		writing.Lock()
-		table.Record(start, data)
-		writing.Unlock()
-		next = file.NextData(start + regionSize)
+		defer writing.Unlock()
+		table.Record(off, data)
+	})
+	table.Close(true)
+
+	// A scrub adds the sums that were never sealed, as after a crash. Outdated ones would pass for damage.
+	if failed := failure.Load(); err == nil && failed != nil && !isFirst {
+		return fmt.Errorf("store the checksums: %w", *failed)
 	}
-	return context.Cause(ctx)
+	return err
 }
 
-// Adopt turns a disk with a durable ImageFile, and any result of StoreSums, into the primary's copy of a
+// read passes the blocks that need a new sum to record.
+func (s *StagedSums) read(ctx context.Context, file File, isCurrent func(off int64) bool, record func(off int64, data []byte)) error {
+	size := sumStart(file.Size())
+	for next := file.NextData(0); next < size; {
+		region := int(next / regionSize)
+		s.summed[region] = true
+		next = file.NextData(regionStart(region + 1))
+	}
+
+	buf := make([]byte, regionSize)
+	for _, region := range slices.Sorted(maps.Keys(s.summed)) {
+		end := min(regionStart(region+1), size)
+		for off := regionStart(region); off < end; off += sums.BlockSize {
+			start := off
+			for off < end && !isCurrent(off) {
+				off += sums.BlockSize
+			}
+			if off == start {
+				continue
+			}
+
+			data := buf[:off-start]
+			if _, err := file.ReadAt(data, start); err != nil {
+				return fmt.Errorf("read the image at offset %d: %w", start, err)
+			}
+			file.DropCache(start, off-start)
+			record(start, data)
+		}
+
+		if ctx.Err() != nil {
+			return context.Cause(ctx)
+		}
+	}
+	return nil
+}
+
+// Adopt turns a disk with a durable ImageFile, and any StagedSums, into the primary's copy of a
 // new, formatted volume. It may be repeated until the copy has run. The copy has no bitmap, so it starts
 // with all regions dirty.
 func Adopt(d Disk, record mirrorstate.Record) error {

@@ -16,7 +16,12 @@ func TestAdoptedImageIsVerifiedFromItsStart(t *testing.T) {
 		image, err := staged.Open(mirror.ImageFile)
 		must(t, err, image.Release(0, hostDiskSize), image.Allocate(off, mib))
 		_, err = image.WriteAt(fill(1, mib), off)
-		must(t, err, image.Sync(), image.Close(), mirror.StoreSums(t.Context(), staged))
+		sums := mirror.StagedSums{Disk: staged}
+		must(t, err, image.Sync(), sums.Store(t.Context(), func(int64) bool { return false }))
+
+		const changed = off + 4096
+		_, err = image.WriteAt(fill(2, 4096), changed)
+		must(t, err, image.Sync(), image.Close(), sums.Store(t.Context(), func(at int64) bool { return at != changed }))
 
 		h.disk.PowerOff()
 		h.disk.Corrupt("shop/"+mirror.ImageFile, []byte("rot"), off)
