@@ -224,7 +224,8 @@ compose-smoke: compose-replay ## Run the Compose scenarios in cli/compose/compos
 # Each part is meant to take at most 45 minutes on two cores. TARGET.KofN is a slice of a target.
 BEFORE_RELEASE := lab-release lab-tutorial lab-hosts lab-drill vm-test-database
 NIGHTLY := $(BEFORE_RELEASE) lab-other.1of2 lab-other.2of2 lab-rollouts lab-mirror lab-snapshots lab-backups lab-damage lab-updates lab-rehearsals lab-year \
-	lab-move.1of2 lab-move.2of2 lab-rebuild clients-test compose-test kube-test browser-test sim sim-releases sim-bugs test-long test-race soak-lab fuzz.1of2 fuzz.2of2 \
+	lab-move.1of2 lab-move.2of2 lab-move-containerd.1of2 lab-move-containerd.2of2 \
+	lab-rebuild clients-test compose-test kube-test browser-test sim sim-releases sim-bugs test-long test-race soak-lab fuzz.1of2 fuzz.2of2 \
 	package-test cli-builds deps-test arm64-test vm-test-service vm-test-mirror vm-test-nfs vm-test-lab vm-test-copy \
 	vm-test-runtime vm-test-freeze vm-test-crowded vagrant-validate vagrant-test
 PART ?= 1/1
@@ -409,14 +410,27 @@ docker-hosts: test-deps build images hosts-image $(COMPOSE)/bin/docker-compose $
 	bash agent/lab/hosts/docker/images.sh $(CACHE)/images $(TRAEFIK)/bin/traefik $(CADDY)/bin/caddy $(CACHE)/docker-hosts/opt/registry
 	bash agent/lab/hosts/packages.sh bin/test-packages current
 
+.PHONY: docker-hosts-newest
+docker-hosts-newest: docker-hosts ## Build such a system with Debian's newest Docker and the containerd image store in .cache/docker-hosts-newest
+	bash agent/lab/hosts/docker/newest.sh $(CACHE)/docker-hosts $(CACHE)/docker-hosts-newest
+
 # The size of the named volume in TestMoveWholeServer.
 MOVE_MB ?= 20
+
+# Docker's image store in lab-move: overlay2, or containerd with Debian's newest Docker.
+IMAGE_STORE ?= overlay2
 
 # The skipped tests have similar names, but need no hosts.
 .PHONY: lab-move
 lab-move: docker-hosts .cache/commit/1640d22f/skeind ## Move projects from a real Docker engine and back, with an interruption in each phase; RUN selects tests
+	$(if $(filter containerd,$(IMAGE_STORE)),$(MAKE) docker-hosts-newest)
 	bash agent/lab/hosts/packages.sh bin/test-packages 1640d22f
-	TAGS=lab,hosts VERBOSE=1 JOBS=$${JOBS:-2} SKIP='^TestMove(dTag|FromDockerHost)$$' $(LAB_TEST) '^TestMove$(RUN)' -move-mb $(MOVE_MB)
+	TAGS=lab,hosts VERBOSE=1 JOBS=$${JOBS:-2} SKIP='^TestMove(dTag|FromDockerHost)$$' \
+		$(LAB_TEST) '^TestMove$(RUN)' -move-mb $(MOVE_MB) -image-store $(IMAGE_STORE)
+
+.PHONY: lab-move-containerd
+lab-move-containerd: ## Run lab-move with Debian's newest Docker and the containerd image store
+	$(MAKE) lab-move IMAGE_STORE=containerd
 
 .PHONY: lab-rebuild
 lab-rebuild: docker-hosts $(SEAWEEDFS)/bin/weed ## Rebuild a moved server from a disk, SFTP and S3, and restore 30 backups of databases under load
