@@ -36,6 +36,8 @@ type InPlace struct {
 	// Replace takes the project's files as they are on this computer, which must be the node. The
 	// directories of a stored placement, and claims with copies of local files, do not count.
 	Replace bool
+	// SharedVolumes, if not nil, replaces those of a stored placement.
+	SharedVolumes []inplace.SharedVolume
 }
 
 // A PlacedMount is a bind mount or a device of a project in place.
@@ -96,6 +98,9 @@ func (c *converter) planPlacement(options Options) {
 		c.warn("", "the services will use the files on node %s; those on node %s are not copied", p.Spec.Node, stored.Spec.Node)
 	}
 	p.literal = request.Replace
+	if request.SharedVolumes != nil {
+		p.Spec.SharedVolumes = request.SharedVolumes
+	}
 	if stored == nil || request.Replace {
 		home, _ := os.UserHomeDir() // without one, the loader has refused a path with ~
 		p.Spec.Directory = path.Clean(cmp.Or(request.Directory, filepath.ToSlash(c.project.WorkingDir)))
@@ -191,9 +196,8 @@ func (p *pod) placedBind(m volumeMount) *corev1.VolumeMount {
 	return p.placedMount(m, name)
 }
 
-// placedVolume converts the mount of a volume whose driver_opts bind a directory.
-func (p *pod) placedVolume(m volumeMount) *corev1.VolumeMount {
-	name := p.c.devicePath(m.Source)
+// placedVolume converts the mount of a named volume that is the directory name on the node.
+func (p *pod) placedVolume(m volumeMount, name string) *corev1.VolumeMount {
 	if m.Volume != nil {
 		name = path.Join(name, path.Join("/", m.Volume.Subpath))
 	}
@@ -303,7 +307,8 @@ type placementObject struct {
 }
 
 func sameSpec(a, b inplace.Spec) bool {
-	return a.Node == b.Node && a.Directory == b.Directory && a.Home == b.Home && slices.Equal(a.Paths, b.Paths)
+	sameBase := a.Node == b.Node && a.Directory == b.Directory && a.Home == b.Home
+	return sameBase && slices.Equal(a.Paths, b.Paths) && slices.Equal(a.SharedVolumes, b.SharedVolumes)
 }
 
 func (p *placing) substituteClaims(spec *corev1.PodSpec, mounts inplace.Mounts) {

@@ -201,7 +201,9 @@ func (p *pod) namedMount(m volumeMount) *corev1.VolumeMount {
 		p.c.refuse(p.c.sources.at("volumes", key, "driver"), "remove the driver key; the cluster stores the data and keeps a replica on another node", "the volume driver %s is not supported", defined.Driver)
 		return nil
 	case bindsDevice(options) && p.c.placing != nil:
-		return p.placedVolume(m)
+		return p.placedVolume(m, p.c.devicePath(key))
+	case p.c.placing != nil && p.c.placing.Spec.SharedPath(key) != "":
+		return p.placedVolume(m, p.c.placing.Spec.SharedPath(key))
 	case bindsDevice(options):
 		p.exclusive = p.exclusive || !m.ReadOnly
 		return p.hostPath(options["device"], corev1.HostPathDirectoryOrCreate, p.c.sources.at("volumes", key), mount)

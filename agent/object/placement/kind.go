@@ -41,6 +41,7 @@ func Kind() *kind.Kind {
 		Without: "Selectable Default PodTemplate Scale Index Explain",
 		Fields: []schema.Rule{
 			schema.Accept("spec.node", "spec.directory", "spec.home", "spec.paths.path", "spec.paths.readOnly", "spec.paths.device"),
+			schema.Accept("spec.paths.propagates", "spec.sharedVolumes.name", "spec.sharedVolumes.path"),
 			schema.Accept("spec.initialVolumes.path", "spec.initialVolumes.claim", "spec.initialVolumes.file"),
 			schema.ClusterSets("status"),
 		},
@@ -74,6 +75,7 @@ func validate(p *schema.Problems, obj *ProjectPlacement) {
 		validatePath(p, "spec.home", obj.Spec.Home)
 	}
 	validateInitialVolumes(p, obj.Spec.InitialStatus().Volumes)
+	validateSharedVolumes(p, obj.Spec.SharedVolumes)
 	if len(obj.Spec.Paths) > maxPaths {
 		p.Add("spec.paths", "must have at most %d entries", maxPaths)
 		return
@@ -91,6 +93,16 @@ func validate(p *schema.Problems, obj *ProjectPlacement) {
 		if entry.Device && !inplace.Within(entry.Path, "/dev") {
 			p.Add(at+".device", "requires a path in /dev, because a container can create device files elsewhere")
 		}
+	}
+}
+
+func validateSharedVolumes(p *schema.Problems, volumes []inplace.SharedVolume) {
+	if len(volumes) > maxPaths {
+		p.Add("spec.sharedVolumes", "must have at most %d entries", maxPaths)
+		return
+	}
+	for i, v := range volumes {
+		validatePath(p, schema.Indexed("spec.sharedVolumes", i)+".path", v.Path)
 	}
 }
 
@@ -153,6 +165,7 @@ func (p *ProjectPlacement) DeepCopyObject() runtime.Object {
 	p.ObjectMeta.DeepCopyInto(&out.ObjectMeta)
 	out.Spec.Paths = slices.Clone(p.Spec.Paths)
 	out.Spec.InitialVolumes = slices.Clone(p.Spec.InitialVolumes)
+	out.Spec.SharedVolumes = slices.Clone(p.Spec.SharedVolumes)
 	out.Status.Volumes = slices.Clone(p.Status.Volumes)
 	out.Status.Returned = slices.Clone(p.Status.Returned)
 	if p.Status.Move != nil {

@@ -38,6 +38,22 @@ type Spec struct {
 	// InitialVolumes becomes Status.Volumes when the placement is created, and has no effect afterwards. It
 	// lists the claims that have outlived an earlier placement.
 	InitialVolumes []InitialVolume `json:"initialVolumes,omitempty"`
+	// SharedVolumes lists the volumes of the Compose file that are host paths, because other projects use them.
+	SharedVolumes []SharedVolume `json:"sharedVolumes,omitempty"`
+}
+
+// A SharedVolume is a named volume that the project mounts from a host path.
+type SharedVolume struct {
+	Name string `json:"name"` // the key in the Compose file
+	Path string `json:"path"`
+}
+
+// SharedPath returns the path of a shared volume, or "".
+func (s *Spec) SharedPath(name string) string {
+	if i := slices.IndexFunc(s.SharedVolumes, func(v SharedVolume) bool { return v.Name == name }); i >= 0 {
+		return s.SharedVolumes[i].Path
+	}
+	return ""
 }
 
 // An InitialVolume has the fields of a Volume that do not describe a move.
@@ -61,11 +77,16 @@ type Path struct {
 	ReadOnly bool   `json:"readOnly,omitempty"`
 	// Device allows access to the devices at the path.
 	Device bool `json:"device,omitempty"`
+	// Propagates lets a read-only mount receive the host's later mounts, which may be writable.
+	Propagates bool `json:"propagates,omitempty"`
 }
 
 // Covers reports whether p allows everything that want does.
 func (p Path) Covers(want Path) bool {
 	if p.Path != want.Path || p.ReadOnly && !want.ReadOnly {
+		return false
+	}
+	if want.Propagates && p.ReadOnly && !p.Propagates {
 		return false
 	}
 	return p.Device || !want.Device
@@ -85,6 +106,7 @@ func (s *Spec) Add(want Path) {
 	if i := slices.IndexFunc(paths, func(p Path) bool { return p.Path == want.Path }); i >= 0 {
 		paths[i].ReadOnly = paths[i].ReadOnly && want.ReadOnly
 		paths[i].Device = paths[i].Device || want.Device
+		paths[i].Propagates = paths[i].Propagates || want.Propagates
 	} else {
 		paths = append(paths, want)
 	}
