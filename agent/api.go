@@ -155,6 +155,7 @@ func (g *apiGroup) connectServices() {
 
 	g.DockerProjects.Guard = dockerNode{Guard: g.node.dockerGuard, group: g.node}
 	g.DockerProjects.JudgeMove = g.leader.JudgeMove
+	g.DockerVolumes.Local = g.node.dockerVolumes
 
 	g.PathMoves.Local = g.cluster.replica.Store
 	g.PathMoves.Activity = g.leader.PathMoveActivity

@@ -29,6 +29,7 @@ import (
 	"github.com/skein-dev/skein/agent/node/usage"
 	"github.com/skein-dev/skein/agent/object/podspec"
 	"github.com/skein-dev/skein/agent/volume/backup"
+	"github.com/skein-dev/skein/agent/volume/dockervolume"
 	"github.com/skein-dev/skein/agent/volume/freeze"
 	"github.com/skein-dev/skein/agent/volume/mirror"
 	"github.com/skein-dev/skein/consensus"
@@ -105,6 +106,8 @@ type Host struct {
 	Installer Installer
 	// Docker is the engine from which projects can move in.
 	Docker dockerguard.Host
+	// Views shows the data of moved volumes in Docker's directory. It is nil if Docker is.
+	Views dockervolume.Views
 	// Firewall permits access to the firewall of the agent's network namespace.
 	Firewall bool
 }

@@ -23,6 +23,7 @@ import (
 	"github.com/skein-dev/skein/agent/node/maintenance"
 	"github.com/skein-dev/skein/agent/observe/history"
 	"github.com/skein-dev/skein/agent/volume/dirsnapshot"
+	"github.com/skein-dev/skein/agent/volume/dockervolume"
 	"github.com/skein-dev/skein/agent/volume/hostrestore"
 	"github.com/skein-dev/skein/internal/docker/dockerproject"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
@@ -30,6 +31,7 @@ import (
 	"github.com/skein-dev/skein/runtime/image"
 	"github.com/skein-dev/skein/runtime/logfiles"
 	"github.com/skein-dev/skein/runtime/runc"
+	"github.com/skein-dev/skein/runtime/volume"
 )
 
 // A nodeGroup holds the components that run the node's Pods and maintain its host.
@@ -43,11 +45,12 @@ type nodeGroup struct {
 	volume  *volumeGroup
 	api     later[api.Server]
 
-	maintenance *maintenance.Host
-	discovery   *dockersocket.Server
-	dockerGuard *dockerguard.Guard
-	hostRestore *hostrestore.Restorer
-	snapshots   *dirsnapshot.Service // nil on a simulated host
+	maintenance   *maintenance.Host
+	discovery     *dockersocket.Server
+	dockerGuard   *dockerguard.Guard
+	dockerVolumes *dockervolume.Service
+	hostRestore   *hostrestore.Restorer
+	snapshots     *dirsnapshot.Service // nil on a simulated host
 }
 
 func newNode(cfg *Config, disks disks, cluster *clusterGroup, runtime *runtimeGroup, network *networkGroup, volume *volumeGroup,
@@ -65,6 +68,7 @@ func newNode(cfg *Config, disks disks, cluster *clusterGroup, runtime *runtimeGr
 	g.maintenance = g.newMaintenanceHost(hostInfo.Info.BootID)
 	g.discovery = g.newDiscovery()
 	g.dockerGuard = g.newDockerGuard()
+	g.dockerVolumes = g.newDockerVolumes()
 	g.hostRestore, err = g.openHostRestore()
 	if err != nil {
 		return nil, err
@@ -80,7 +84,7 @@ func newNode(cfg *Config, disks disks, cluster *clusterGroup, runtime *runtimeGr
 
 // run runs all components but the maintenance host, which starts with the API.
 func (g *nodeGroup) run(ctx context.Context) error {
-	return together(g.Run, g.dockerGuard.Run, g.discovery.Run, g.hostRestore.Run, g.runDirectorySnapshots, g.followPodConfig)(ctx)
+	return together(g.Run, g.dockerGuard.Run, g.dockerVolumes.Run, g.discovery.Run, g.hostRestore.Run, g.runDirectorySnapshots, g.followPodConfig)(ctx)
 }
 
 func (g *nodeGroup) newPodRunner(hostInfo containerspec.Machine, archive *history.History) *node.Node {
@@ -151,6 +155,25 @@ func (g *nodeGroup) newDockerGuard() *dockerguard.Guard {
 	})
 }
 
+func (g *nodeGroup) newDockerVolumes() *dockervolume.Service {
+	store, _ := g.runtime.volumes.(dockervolume.Store) // a simulated host has no directories
+	return dockervolume.New(dockervolume.Config{
+		Node: g.cfg.Name, Replica: g.cluster.replica, Store: store, Views: g.cfg.Host.Views, Now: g.cfg.Host.Now, Logger: g.cfg.Logger,
+		Cluster:   func() string { return g.api().Cfg.Cluster.ID },
+		VolumeDir: filepath.Join(g.cfg.DataDir, VolumesDir),
+		SharedDir: filepath.Clean(g.cfg.DataDir) + sharedSuffix,
+		Report: func(ctx context.Context, namespace string, report *dockerproject.Status) error {
+			return g.api().DockerProjects.Report(ctx, namespace, report)
+		},
+	})
+}
+
+// sharedSuffix names the sibling of the data directory that has the volumes that projects share. They are
+// host paths, which backups and restores do not accept inside the data directory.
+const sharedSuffix = "-shared"
+
+var _ dockervolume.Store = (*volume.Store)(nil)
+
 type dockerNode struct {
 	*dockerguard.Guard
 	group *nodeGroup
@@ -159,6 +182,9 @@ type dockerNode struct {
 // Await also waits for the data plane, which frees the ports of a project that leaves skein.
 func (n dockerNode) Await(ctx context.Context, version uint64, namespaces []string) error {
 	if err := n.Guard.Await(ctx, version, namespaces); err != nil {
+		return err
+	}
+	if err := n.group.dockerVolumes.Await(ctx, namespaces); err != nil {
 		return err
 	}
 	if err := n.group.network.dataplane.AwaitIndex(ctx, version); err != nil {

@@ -17,6 +17,7 @@ import (
 	"github.com/skein-dev/skein/agent/api/directories"
 	"github.com/skein-dev/skein/agent/api/dnszones"
 	"github.com/skein-dev/skein/agent/api/dockerprojects"
+	"github.com/skein-dev/skein/agent/api/dockervolumes"
 	"github.com/skein-dev/skein/agent/api/hostrestores"
 	"github.com/skein-dev/skein/agent/api/images"
 	"github.com/skein-dev/skein/agent/api/inspection"
@@ -62,6 +63,7 @@ type Server struct {
 	TokenUse        *tokenuse.Recorder
 	DNSZones        *dnszones.Server
 	DockerProjects  *dockerprojects.Server
+	DockerVolumes   *dockervolumes.Server
 	ProjectNetworks *projectnetworks.Server
 	PathMoves       *pathmoves.Server
 	HostRestores    *hostrestores.Server
@@ -109,6 +111,7 @@ func New(cfg backend.Config, pages ...Page) *Server {
 	s.Directories = directories.New(b)
 	v.Directories = s.Directories
 	s.DockerProjects = dockerprojects.New(b, s.Inspection)
+	s.DockerVolumes = dockervolumes.New(b)
 	s.ProjectNetworks = projectnetworks.New(b)
 	s.Diagnoser.Inspector = s.Inspection
 	s.Diagnoser.MoveIsHeld = s.DockerProjects.IsHeld
@@ -158,6 +161,7 @@ func (s *Server) registerClientServices(server *connect.Server) {
 	s.Maintenance.Register(server)
 	s.DNSZones.Register(server)
 	s.DockerProjects.Register(server)
+	s.DockerVolumes.Register(server)
 	s.ProjectNetworks.Register(server)
 	s.PathMoves.Register(server)
 	s.HostRestores.Register(server)
@@ -187,6 +191,7 @@ func (s *Server) NodeHandler() http.Handler {
 	s.TokenUse.RegisterPeer(server)
 	s.ReleaseFiles.RegisterPeer(server)
 	s.DockerProjects.RegisterPeer(server)
+	s.DockerVolumes.RegisterPeer(server)
 	s.ProjectNetworks.RegisterPeer(server)
 	s.PathMoves.RegisterPeer(server)
 	s.HostRestores.RegisterPeer(server)

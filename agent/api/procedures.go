@@ -425,6 +425,9 @@ var procedures = map[string]procedure{
 	rpc.DockerProjectServiceTakeDockerBaselineProcedure:  moveProjects,
 	rpc.DockerProjectServiceJudgeDockerMoveProcedure:     moveProjects,
 
+	rpc.DockerVolumeServiceDescribeVolumeDirectoriesProcedure: moveProjects,
+	rpc.DockerVolumeServiceTransferDockerVolumesProcedure:     moveProjects,
+
 	rpc.DNSServiceAddZoneProcedure:        cluster("create", authz.APIGroup, authz.ResourceDNSZones),
 	rpc.DNSServiceListZonesProcedure:      cluster("list", authz.APIGroup, authz.ResourceDNSZones),
 	rpc.DNSServiceUpdateZoneProcedure:     cluster("update", authz.APIGroup, authz.ResourceDNSZones),

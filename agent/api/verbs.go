@@ -123,6 +123,9 @@ var connectCalls = map[string]call{
 	skeinv1connect.DockerProjectServiceHoldDockerMoveProcedure:     {verb: follow},
 	skeinv1connect.DockerProjectServiceJudgeDockerMoveProcedure:    {verb: follow},
 
+	skeinv1connect.DockerVolumeServiceDescribeVolumeDirectoriesProcedure: {verb: read},
+	skeinv1connect.DockerVolumeServiceTransferDockerVolumesProcedure:     {verb: follow},
+
 	skeinv1connect.NotificationServiceListNotificationsProcedure: {verb: read},
 	skeinv1connect.DNSServiceListZonesProcedure:                  {verb: read},
 

@@ -12,6 +12,7 @@ import (
 	"github.com/skein-dev/skein/agent/cluster/bootstrap"
 	"github.com/skein-dev/skein/agent/node/dockerguard"
 	"github.com/skein-dev/skein/agent/object/core"
+	"github.com/skein-dev/skein/agent/volume/dockervolume/view"
 	"github.com/skein-dev/skein/internal/docker/dockerengine"
 	"github.com/skein-dev/skein/runtime/install"
 	"github.com/skein-dev/skein/runtime/shim"
@@ -29,6 +30,7 @@ func allowHostActions(cfg *agent.Config) error {
 		return err
 	}
 	cfg.Host.Docker = dockerguard.Local{Socket: dockerengine.DefaultSocket, BootUnit: dockerguard.BootUnit{Dir: system.UnitDir, DataDir: cfg.DataDir}}
+	cfg.Host.Views = view.Host{UnitDir: system.UnitDir}
 	cfg.Host.Reboot = system.Reboot
 	cfg.Host.RebootRequired = install.NewRebootCheck(system, "/").Required
 	cfg.Host.Installer = install.New(install.Config{

@@ -18,7 +18,8 @@ type quota interface {
 	// Project returns the project of dir, or 0 if it has none.
 	Project(dir string) (uint32, error)
 	// Assign puts dir, the directories and regular files under it, and all future files into a
-	// project. dir itself is assigned last, so if dir has the project, Assign has finished.
+	// project. dir itself is assigned last, so if dir has the project, Assign has finished. Project 0
+	// stands for none.
 	Assign(dir string, project uint32) error
 	// Limit sets the size limit of a project.
 	Limit(dir string, project uint32, bytes int64) error
@@ -148,7 +149,8 @@ func assign(f *os.File, project uint32, isDir bool) error {
 	}
 	want := attr
 	want.Project = project
-	if isDir {
+	want.Flags &^= inherit
+	if isDir && project != 0 {
 		want.Flags |= inherit
 	}
 	if want == attr {

@@ -12,6 +12,9 @@ import (
 // restoredKind returns the kind of volume that restored files must become. That is the kind of the
 // volume that they replace, if there is one.
 func (m *Manager) restoredKind(inventory *storage.Inventory, claim *corev1.PersistentVolumeClaim, v *RestoredVolume) (object.SavedKind, error) {
+	if v.Directory {
+		return object.SavedDirectory, nil
+	}
 	if lookup.HasVolume(m.cfg.Rows(), claim) {
 		old := inventory.Volumes[claim.Spec.VolumeName]
 		recorded, err := object.VolumeStateOf(m.cfg.Rows(), old)
@@ -125,4 +128,19 @@ func (m *Manager) bindImage(pv *corev1.PersistentVolume, kind object.SavedKind, 
 	record.Thin = ownership.Thin
 	record.Formatted = true
 	return &storage.MirrorState{Record: record, Limited: record.Thin}
+}
+
+// MirrorsByDefault reports whether a claim that requests nothing gets a mirror on another node.
+func (m *Manager) MirrorsByDefault() (bool, error) {
+	inventory, err := lookup.StorageInventory(m.cfg.Rows(), nil)
+	if err != nil {
+		return false, err
+	}
+	support, err := lookup.VolumeSupport(m.cfg.Rows())
+	if err != nil {
+		return false, err
+	}
+
+	hasMirrorNodes := len(support.Nodes) >= storage.MinMirrorNodes && support.AutomaticObstacle() == ""
+	return hasMirrorNodes && inventory.Automatic(&corev1.PersistentVolumeClaim{}), nil
 }

@@ -65,6 +65,8 @@ type RestoredVolume struct {
 	With *storage.GroupRestore
 	// Bytes is the size of the restored files, or 0 until they are on the node.
 	Bytes int64
+	// Directory keeps the volume a directory, whatever its claim requests.
+	Directory bool
 	// Thin turns a volume that would be reserved in full into a thin one.
 	Thin bool
 	// ImageSize is the size of the volume's staged image, or 0 if its node has a directory.

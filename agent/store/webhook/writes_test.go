@@ -359,7 +359,8 @@ var withoutRow = map[string]string{
 	"TestWebhooksGuardUndo covers it":                                        "UndoRelease",
 	"TestWebhooksGuardRelease covers it":                                     "SubmitRelease",
 	"they concern only the journal of a move": `LocateDockerEngine ListDockerProjects PutDockerProjects DeleteDockerProject HoldDockerMove
-		TakeDockerBaseline JudgeDockerMove`,
+		TakeDockerBaseline JudgeDockerMove DescribeVolumeDirectories`,
+	"it binds and deletes claims, like the rows for restores and volume rm": "TransferDockerVolumes",
 	"it submits a release":                           "InstallUpdate",
 	"it creates a Namespace, like the row for apply": "SetProjectCopy",
 	"they write internal kinds, like the rows for tokens": `PullImage PushImage ImportImage RemoveImage PruneImages ExpireImages InspectImage PutBackupSchedule

@@ -25,7 +25,8 @@ var readOnly = map[string]bool{
 	rpc.BackupDestinationServiceLocateBackupDirectoryProcedure: true,
 	rpc.ClusterBackupServiceSurveyHostPathsProcedure:           true,
 
-	rpc.DockerProjectServiceListDockerProjectsProcedure: true,
+	rpc.DockerProjectServiceListDockerProjectsProcedure:       true,
+	rpc.DockerVolumeServiceDescribeVolumeDirectoriesProcedure: true,
 
 	rpc.ProjectNetworkServiceGetProjectNetworkProcedure:  true,
 	rpc.ProjectNetworkServiceListForeignClientsProcedure: true,

@@ -63,6 +63,7 @@ type Cluster struct {
 	skeinv1connect.ProjectCopyServiceClient
 	skeinv1connect.ReleaseFileServiceClient
 	skeinv1connect.DockerProjectServiceClient
+	skeinv1connect.DockerVolumeServiceClient
 	skeinv1connect.ProjectNetworkServiceClient
 	skeinv1connect.StagedRestoreServiceClient
 	skeinv1connect.BackupDestinationServiceClient
@@ -123,6 +124,7 @@ func Dial(target Target, command string, interceptors ...connect.ClientIntercept
 	result.ProjectCopyServiceClient = skeinv1connect.NewProjectCopyServiceClient(client)
 	result.ReleaseFileServiceClient = skeinv1connect.NewReleaseFileServiceClient(client)
 	result.DockerProjectServiceClient = skeinv1connect.NewDockerProjectServiceClient(client)
+	result.DockerVolumeServiceClient = skeinv1connect.NewDockerVolumeServiceClient(client)
 	result.ProjectNetworkServiceClient = skeinv1connect.NewProjectNetworkServiceClient(client)
 	result.StagedRestoreServiceClient = skeinv1connect.NewStagedRestoreServiceClient(client)
 	result.HostRestoreServiceClient = skeinv1connect.NewHostRestoreServiceClient(client)

@@ -126,21 +126,6 @@ type RestartPolicy struct {
 // Restarts reports whether Docker may start a container by itself.
 func (r RestartPolicy) Restarts() bool { return r.Name != "" && r.Name != "no" }
 
-// A Volume is the place of a claim's data in Docker.
-type Volume struct {
-	Claim     string `json:"claim"`
-	Name      string `json:"name,omitempty"` // of Docker's volume; empty for a host path
-	Path      string `json:"path,omitempty"`
-	Service   string `json:"service,omitempty"`
-	Target    string `json:"target,omitempty"`
-	File      bool   `json:"file,omitempty"` // Path is a single file
-	Anonymous bool   `json:"anonymous,omitempty"`
-	Imported  bool   `json:"imported,omitempty"` // the claim has all of Docker's data
-	// Fingerprint identifies the files at Path and the claim's volume at the time of the import. While it
-	// matches, an interrupted move does not repeat the import.
-	Fingerprint string `json:"fingerprint,omitempty"`
-}
-
 // Validate returns the first error in a Spec.
 func (s *Spec) Validate() error {
 	switch {
@@ -150,6 +135,12 @@ func (s *Spec) Validate() error {
 		return errors.New("the node and the name of the Compose project are required")
 	case !path.IsAbs(s.EngineRoot):
 		return errors.New("the engine's data directory must be an absolute path")
+	}
+
+	for _, v := range s.Volumes {
+		if err := v.validate(); err != nil {
+			return err
+		}
 	}
 	return nil
 }
@@ -224,6 +215,9 @@ type Status struct {
 	Disabled []Container `json:"disabled,omitempty"`
 	// Failure is why a container of the project keeps running in Docker.
 	Failure string `json:"failure,omitempty"`
+
+	// Places is reported separately. It is nil in any other report.
+	Places []Place `json:"places,omitzero"`
 }
 
 // A Stop records that the node has stopped one of Docker's containers.
@@ -236,6 +230,10 @@ type Stop struct {
 
 // Add merges a node's report into s. A repeated report changes nothing.
 func (s *Status) Add(report *Status) {
+	if report.Places != nil {
+		s.Places = report.Places
+		return
+	}
 	s.Failure = report.Failure
 
 	for _, stop := range report.Stops {
