@@ -18,6 +18,8 @@ const (
 	// on the claims created for that Pod. The Pod with index 0 has no such annotation and uses the
 	// claims named in the template.
 	AnnotationReplica = "compose.skein.dev/replica"
+	// AnnotationLayerOwner holds the UID whose writable layers the Pod of a Deployment may take.
+	AnnotationLayerOwner = "compose.skein.dev/layer-owner"
 	// AnnotationReserve limits the disk space that a leader before release 0.7.0 reserves for a claim
 	// with a default size. Later leaders reserve none.
 	AnnotationReserve = "compose.skein.dev/reserve"
