@@ -44,11 +44,15 @@ func TestOnlyAdministratorsGrantDiscovery(t *testing.T) {
 
 	expectApply(t, s, user, proxyWith(socketGrant), "error: denied")
 	expectApply(t, s, user, proxyWith(listsShop), "error: denied")
-	expectApply(t, s, admin, proxyWith(socketGrant, listsShop), "proxy and shop; these projects can redirect each other's sites")
+	expectApply(t, s, admin, proxyWith(socketGrant, listsShop), "proxy and shop; behind a proxy, these projects can redirect each other's sites")
 
 	expectApply(t, s, user, proxyWith(socketGrant, listsShop, "skein.dev/discovery.bank: allow"), "error: denied")
 	expectApply(t, s, user, proxyWith(socketGrant), "error: denied")
 	expectApply(t, s, user, proxyWith(socketGrant, listsShop), "")
+
+	const logs = "skein.dev/discovery-logs: allow"
+	expectApply(t, s, user, proxyWith(socketGrant, listsShop, logs), "error: denied")
+	expectApply(t, s, admin, proxyWith(socketGrant, listsShop, logs), "serves the logs of all projects that it lists")
 }
 
 func TestDiscoverySocketNeedsTheGrant(t *testing.T) {
@@ -63,7 +67,7 @@ func TestDiscoverySocketNeedsTheGrant(t *testing.T) {
 		t.Error("--allow has granted the socket to a user who is no administrator")
 	}
 
-	expectApply(t, s, admin, proxyWith(socketGrant), "lists the names, labels and addresses of the services in proxy")
+	expectApply(t, s, admin, proxyWith(socketGrant), "lists the names, labels, addresses and resource usage of the services in proxy")
 	if _, err := s.Apply(t.Context(), user, manifests(t, proxyWith(socketGrant)+socketPod), ApplyOptions{}); err != nil {
 		t.Errorf("with the grant: %v", err)
 	}

@@ -40,14 +40,16 @@ type SocketUser struct {
 	Mounted bool   // it gets the discovery socket
 }
 
-// Proxy reports whether the service runs a program that is known to need only the discovery socket.
-func (u SocketUser) Proxy() bool { return u.Program != "" && u.Needs == "" }
+// ReadsLogs reports whether the service runs a monitor, which needs the grant for logs to show them.
+func (u SocketUser) ReadsLogs() bool { return slices.Contains(monitors, u.Program) }
 
 // String describes what the service needs.
 func (u SocketUser) String() string {
 	switch {
 	case u.Program == "":
 		return u.Service + " works only if it needs no more than the list of containers and their labels"
+	case u.ReadsLogs():
+		return u.Service + " (" + u.Program + ") needs only the list of containers, their statistics and their logs"
 	case u.Needs == "":
 		return u.Service + " (" + u.Program + ") needs only the list of containers and their labels"
 	}
@@ -58,8 +60,8 @@ const (
 	needsControl   = "to start and stop containers"
 	needsExec      = "to run commands in containers"
 	needsImages    = "to inspect images"
-	needsLogs      = "to read logs"
-	needsStats     = "to read the resource usage of containers"
+	needsAttach    = "to attach to containers"
+	needsStorage   = "to read Docker's own files"
 	needsVariables = "to read the variables of containers"
 )
 
@@ -82,11 +84,11 @@ var socketPrograms = []struct{ image, program, needs string }{
 	{"diun", "Diun", needsImages},
 	{"getwud/wud", "WUD", needsImages},
 	{"whats-up-docker", "WUD", needsImages},
-	{"dozzle", "Dozzle", needsLogs},
-	{"logspout", "logspout", needsLogs},
-	{"cadvisor", "cAdvisor", needsStats},
-	{"glances", "Glances", needsStats},
-	{"beszel", "Beszel", needsStats},
+	{"dozzle", "Dozzle", ""},
+	{"logspout", "logspout", needsAttach},
+	{"cadvisor", "cAdvisor", needsStorage},
+	{"glances", "Glances", needsImages},
+	{"beszel", "Beszel", ""},
 	{"acme-companion", "acme-companion", needsVariables},
 	{"nginx-proxy-companion", "acme-companion", needsVariables},
 	{"/nginx-proxy:", "nginx-proxy", needsVariables},
@@ -95,6 +97,9 @@ var socketPrograms = []struct{ image, program, needs string }{
 	{"/traefik:", "Traefik", ""},
 	{"caddy", "Caddy", ""},
 }
+
+// monitors are the socketPrograms that show statistics and logs, and route no requests.
+var monitors = []string{"Dozzle", "Beszel"}
 
 func socketUserOf(m volumeMount) SocketUser {
 	program, needs := socketProgramOf(m.owner.Image)
@@ -121,6 +126,12 @@ func ImageNeedsDocker(image string) bool {
 	return needs != ""
 }
 
+// ImageMayRoute reports false if an image has a program that is known to use the socket for something else.
+func ImageMayRoute(image string) bool {
+	program, needs := socketProgramOf(image)
+	return needs == "" && !slices.Contains(monitors, program)
+}
+
 // NeedsDocker reports whether the service mounts an engine's socket, and is known to need more than the
 // discovery socket.
 func (s *DescribedService) NeedsDocker() bool {
@@ -128,7 +139,7 @@ func (s *DescribedService) NeedsDocker() bool {
 }
 
 // replicateDockersClients ends the global mode of the services of a project in place that need Docker. A move
-// from Docker leaves them stopped, and a DaemonSet cannot be scaled to 0.
+// from Docker leaves them stopped, and a DaemonSet cannot be scaled to 0. Release 0.7.0 did so for monitors too.
 func (c *converter) replicateDockersClients() {
 	if c.placing == nil {
 		return
@@ -136,7 +147,7 @@ func (c *converter) replicateDockersClients() {
 
 	isSocket := func(v types.ServiceVolumeConfig) bool { return slices.Contains(engineSockets, v.Source) }
 	for _, s := range c.project.Services {
-		if isGlobal(s) && ImageNeedsDocker(s.Image) && slices.ContainsFunc(s.Volumes, isSocket) {
+		if isGlobal(s) && !ImageMayRoute(s.Image) && slices.ContainsFunc(s.Volumes, isSocket) {
 			s.Deploy.Mode = "replicated"
 		}
 	}
@@ -183,6 +194,9 @@ func (p *pod) engineSocketMount(m volumeMount, source string) *corev1.VolumeMoun
 	case user.Mounted && user.Needs != "":
 		p.c.warn(m.at, "%s", user)
 	case user.Mounted, chosen:
+	case user.ReadsLogs():
+		p.c.warn(m.at, skipped+`; to let it read statistics from a read-only socket, add "x-skein: {discovery: true}" at the top of the file`,
+			source, user.Service)
 	case user.Needs != "":
 		p.c.warn(m.at, skipped+", and %s needs %s", source, user.Service, user.Program, user.Needs)
 	default:

@@ -40,6 +40,7 @@ type maintainer struct {
 	projects   *state.Mirror // the objects of the listed namespaces; nil if there are none
 
 	grants map[string][]string // what the socket of each namespace may list
+	logs   map[string]bool     // the namespaces with the grant for logs
 	marked map[string]bool     // the namespaces with discovery.AnnotationListed
 	listed []string            // sorted
 	dirty  map[string]bool     // the namespaces whose services may have changed
@@ -50,7 +51,7 @@ type maintainer struct {
 func Run(ctx context.Context, t *controller.Term) error {
 	m := &maintainer{
 		Term: t, namespaces: t.Store.Mirror(state.Selector{Kind: object.KindNamespace}, state.Selector{Kind: object.ProjectCopyKey("").Kind}),
-		grants: map[string][]string{}, marked: map[string]bool{}, dirty: map[string]bool{}, warned: map[string][]omission{},
+		grants: map[string][]string{}, logs: map[string]bool{}, marked: map[string]bool{}, dirty: map[string]bool{}, warned: map[string][]omission{},
 	}
 	defer m.namespaces.Close()
 	defer m.follow(nil)
@@ -115,6 +116,7 @@ func (m *maintainer) readGrants() error {
 	for _, row := range slices.Concat(removed, put) {
 		if row.Key.Kind == object.KindNamespace {
 			delete(m.grants, row.Key.Name)
+			delete(m.logs, row.Key.Name)
 			delete(m.marked, row.Key.Name)
 		}
 	}
@@ -132,6 +134,7 @@ func (m *maintainer) readGrants() error {
 
 		if names := discovery.Visible(ns.Name, ns.Annotations); names != nil {
 			m.grants[ns.Name] = names
+			m.logs[ns.Name] = discovery.LogsGranted(ns.Annotations)
 		}
 		if ns.Annotations[discovery.AnnotationListed] != "" {
 			m.marked[ns.Name] = true
@@ -236,7 +239,7 @@ func (m *maintainer) warn(namespace string, omitted []omission) {
 	m.warned[namespace] = omitted
 }
 
-// writeGrant sets Listing.Visible, or deletes a Listing that no socket lists.
+// writeGrant sets Listing.Visible and Listing.Logs, or deletes a Listing that no socket lists.
 func (m *maintainer) writeGrant(ctx context.Context, row *state.Row, visible []string) error {
 	if !m.isListed(row.Key.Namespace) {
 		_, err := m.Commit(ctx, []*logv1.Op{object.Remove(row, m.Now())})
@@ -251,10 +254,12 @@ func (m *maintainer) writeGrant(ctx context.Context, row *state.Row, visible []s
 		_, written := m.Store.Get(object.ListingKey(namespace))
 		return !written
 	})
-	if slices.Equal(visible, stored.Visible) {
+	logs := m.logs[row.Key.Namespace]
+	if slices.Equal(visible, stored.Visible) && logs == stored.Logs {
 		return nil
 	}
 	stored.Visible = visible
+	stored.Logs = logs
 	return m.put(ctx, stored, row.Version)
 }
 

@@ -218,3 +218,21 @@ func TestOnlyGrantedProjectsAreVisible(t *testing.T) {
 		expect("after the revocation", nil, []string{"preview"})
 	})
 }
+
+func TestListingFollowsTheGrantForLogs(t *testing.T) {
+	leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
+		putNamespace(w, "shop")
+		w.Put(&corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: "proxy", UID: "proxy", Annotations: map[string]string{
+			discovery.AnnotationGrant: discovery.Allow, discovery.ListPrefix + "shop": discovery.Allow, discovery.AnnotationLogs: discovery.Allow,
+		}}})
+		w.Settle()
+		if proxy, shop := stored(w, "proxy").Logs, stored(w, "shop").Logs; !proxy || shop {
+			t.Errorf("proxy may read logs: %t, shop: %t; want only proxy", proxy, shop)
+		}
+
+		putNamespace(w, "proxy", "shop")
+		if stored(w, "proxy").Logs {
+			t.Error("proxy may read logs after the grant was removed")
+		}
+	})
+}

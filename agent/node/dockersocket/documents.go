@@ -30,7 +30,7 @@ func versionDocument() document {
 	}
 }
 
-func (v *view) info(node string) document {
+func (v *view) info(node string, m machine) document {
 	running := 0
 	for _, e := range v.entries {
 		if e.running {
@@ -38,7 +38,8 @@ func (v *view) info(node string) document {
 		}
 	}
 	return document{
-		"ID": hashID("node", node), "Name": node, "ServerVersion": engineVersion, "OSType": "linux", "OperatingSystem": "skein",
+		"ID": hashID("node", node), "Name": node, "ServerVersion": engineVersion, "OSType": "linux", "OperatingSystem": m.system,
+		"KernelVersion": m.kernel, "NCPU": m.cpus, "MemTotal": m.memory,
 		"Containers": len(v.entries), "ContainersRunning": running, "ContainersPaused": 0, "ContainersStopped": len(v.entries) - running,
 		"Swarm": document{"NodeID": "", "LocalNodeState": "inactive", "ControlAvailable": false},
 	}

@@ -33,7 +33,7 @@ func (s *socket) handler() http.Handler {
 		if answer == nil || !reads {
 			w.Header().Set("Connection", "close") // do not wait for a body
 			writeError(w, http.StatusForbidden, fmt.Errorf("%s %s is not allowed: this is skein's read-only discovery socket, "+
-				"which only lists containers and networks for proxies; it is not a Docker engine", r.Method, path))
+				"which only describes containers and networks; it is not a Docker engine", r.Method, path))
 			return
 		}
 
@@ -69,7 +69,7 @@ func (s *socket) routeOf(path string) route {
 	case "/version":
 		return func(w http.ResponseWriter, _ *http.Request, _ *view) { writeJSON(w, versionDocument()) }
 	case "/info":
-		return func(w http.ResponseWriter, _ *http.Request, v *view) { writeJSON(w, v.info(s.cfg.Node)) }
+		return func(w http.ResponseWriter, _ *http.Request, v *view) { writeJSON(w, v.info(s.cfg.Node, s.machine())) }
 	case "/events":
 		return s.streamEvents
 	case "/containers/json":
@@ -79,12 +79,36 @@ func (s *socket) routeOf(path string) route {
 	}
 
 	switch parts := strings.Split(strings.TrimPrefix(path, "/"), "/"); {
-	case len(parts) == 3 && parts[0] == "containers" && parts[1] != "" && parts[2] == "json":
-		return func(w http.ResponseWriter, _ *http.Request, v *view) { s.inspectContainer(w, v, parts[1]) }
+	case len(parts) == 3 && parts[0] == "containers" && parts[1] != "":
+		return s.containerRouteOf(parts[1], parts[2])
 	case len(parts) == 2 && parts[0] == "networks":
 		return func(w http.ResponseWriter, _ *http.Request, v *view) { inspectNetwork(w, v, parts[1]) }
 	}
 	return nil
+}
+
+// containerRouteOf is like routeOf for /containers/REF/CALL.
+func (s *socket) containerRouteOf(ref, call string) route {
+	var answer func(http.ResponseWriter, *http.Request, *entry)
+	switch call {
+	case "json":
+		answer = func(w http.ResponseWriter, _ *http.Request, e *entry) { writeJSON(w, e.details()) }
+	case "stats":
+		answer = s.sendStats
+	case "logs":
+		answer = s.sendLogs
+	default:
+		return nil
+	}
+
+	return func(w http.ResponseWriter, r *http.Request, v *view) {
+		e := cmp.Or(s.ownEntry(v, ref), v.find(ref))
+		if e == nil {
+			writeError(w, http.StatusNotFound, errors.New("No such container: "+ref)) // clients match Docker's text
+			return
+		}
+		answer(w, r, e)
+	}
 }
 
 func ping(w http.ResponseWriter, _ *http.Request, _ *view) {
@@ -118,15 +142,6 @@ func listContainers(w http.ResponseWriter, r *http.Request, v *view) {
 
 func isTrue(value string) bool {
 	return !slices.Contains([]string{"", "0", "no", "false", "none"}, strings.ToLower(value))
-}
-
-func (s *socket) inspectContainer(w http.ResponseWriter, v *view, ref string) {
-	e := cmp.Or(s.ownEntry(v, ref), v.find(ref))
-	if e == nil {
-		writeError(w, http.StatusNotFound, errors.New("No such container: "+ref)) // clients match Docker's text
-		return
-	}
-	writeJSON(w, e.details())
 }
 
 // ownEntry returns the caller's own container if ref is its host name, and otherwise nil. In Docker the

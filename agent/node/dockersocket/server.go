@@ -1,6 +1,6 @@
 // Package dockersocket serves the discovery sockets of this node's Pods. A socket answers the calls of
-// the Docker Engine API from which a proxy learns its routes, and refuses all others. The answers come
-// from the Listings in the node's local state, so they need no leader.
+// the Docker Engine API that proxies and monitors need, and refuses all others. The answers come from the
+// node's local state and its own containers, so they need no leader.
 package dockersocket
 
 import (
@@ -20,6 +20,7 @@ import (
 	"github.com/skein-dev/skein/consensus/state"
 	"github.com/skein-dev/skein/internal/project/discovery"
 	"github.com/skein-dev/skein/internal/signals/notify"
+	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 	"github.com/skein-dev/skein/runtime/container"
 )
 
@@ -34,6 +35,9 @@ type Driver interface {
 	// ListenSocket returns container.ErrNotFound for a sandbox without a socket. The listener closes
 	// itself when the sandbox is released.
 	ListenSocket(pod string) (net.Listener, error)
+
+	Usage(ctx context.Context, pods ...string) ([]container.Usage, error)
+	SinceBoot() time.Duration
 }
 
 // A Replica is the node's local state.
@@ -49,7 +53,9 @@ type Config struct {
 	Address netip.Addr // of the node
 	Driver  Driver     // nil if the runtime has no sockets
 	Replica Replica
-	Logger  *slog.Logger
+	// Logs reads the log of a Pod on this node.
+	Logs   func(context.Context, *skeinv1.PodLogsRequest, func(*skeinv1.LogsResponse) error) error
+	Logger *slog.Logger
 }
 
 // A Server serves the sockets of one node. Without any, it is idle.

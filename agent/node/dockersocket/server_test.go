@@ -29,6 +29,7 @@ import (
 	"github.com/skein-dev/skein/consensus/state"
 	"github.com/skein-dev/skein/internal/project/discovery"
 	logv1 "github.com/skein-dev/skein/proto/log/v1"
+	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 	"github.com/skein-dev/skein/runtime/container"
 )
 
@@ -42,6 +43,8 @@ type fixture struct {
 	server  *Server
 	stop    func() // the agent
 	client  *http.Client
+	started time.Time
+	lines   map[string]chan *skeinv1.LogsResponse // by Pod UID
 }
 
 var proxyPod = &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Namespace: "proxy", Name: "traefik-1", UID: "uid", Labels: map[string]string{"app": "traefik"}}}
@@ -96,7 +99,7 @@ func (f *fixture) dial() net.Conn {
 }
 
 func (f *fixture) startAgent() {
-	f.server = New(Config{Node: "n1", Address: netip.MustParseAddr("192.0.2.1"), Driver: f, Replica: f, Logger: slog.New(slog.DiscardHandler)})
+	f.server = New(Config{Node: "n1", Address: netip.MustParseAddr("192.0.2.1"), Driver: f, Replica: f, Logs: f.podLogs, Logger: slog.New(slog.DiscardHandler)})
 	ctx, cancel := context.WithCancel(f.Context())
 	var wg sync.WaitGroup
 	wg.Go(func() { f.server.Run(ctx) })
@@ -149,7 +152,7 @@ func shopWeb() listing.Service {
 func run(t *testing.T, test func(f *fixture)) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		f := &fixture{T: t, store: state.New(), backlog: make(chan net.Conn, 100)}
+		f := &fixture{T: t, store: state.New(), backlog: make(chan net.Conn, 2*maxConnections), started: time.Now(), lines: map[string]chan *skeinv1.LogsResponse{}}
 		f.client = &http.Client{Transport: &http.Transport{
 			DisableKeepAlives: true, DialContext: func(context.Context, string, string) (net.Conn, error) { return f.dial(), nil },
 		}}
@@ -304,7 +307,7 @@ func TestOtherCallsAreRefused(t *testing.T) {
 		for _, call := range []string{
 			"POST /containers/create", "POST /v1.45/containers/shop-web-1/stop", "POST /containers/shop-web-1/exec", "POST /containers/json",
 			"DELETE /containers/shop-web-1", "DELETE /networks/web", "POST /networks/create", "PUT /containers/shop-web-1/archive",
-			"GET /containers/shop-web-1/archive", "GET /containers/shop-web-1/logs", "GET /containers/shop-web-1/top", "GET /containers//json",
+			"GET /containers/shop-web-1/archive", "GET /containers/shop-web-1/export", "GET /containers/shop-web-1/top", "GET /containers//json",
 			"GET /containers/shop-web-1/attach/ws", "GET /images/json", "GET /volumes", "GET /services", "GET /secrets", "GET /", "GET /v1.x/info",
 		} {
 			method, path, _ := strings.Cut(call, " ")

@@ -20,8 +20,10 @@ import (
 
 // The limits of one socket. Further connections and requests wait.
 const (
-	maxConnections = 32
-	maxStreams     = 16 // of events, so that they leave connections for other calls
+	// Dozzle keeps a stream of statistics open for every container. The streams leave connections for other calls.
+	maxConnections = 512
+	maxStreams     = 16  // of events
+	maxFollowers   = 448 // streams of statistics and logs
 	maxHeaderBytes = 16 << 10
 
 	// Traefik inspects every container after each event.
@@ -43,10 +45,11 @@ type socket struct {
 	sandbox  container.Sandbox
 	listener net.Listener
 
-	requests *rate.Limiter
-	streams  atomic.Int32
-	view     atomic.Pointer[view]
-	stopping chan struct{}
+	requests  *rate.Limiter
+	streams   atomic.Int32
+	followers atomic.Int32
+	view      atomic.Pointer[view]
+	stopping  chan struct{}
 }
 
 func newSocket(cfg Config, sandbox container.Sandbox, listener net.Listener) *socket {

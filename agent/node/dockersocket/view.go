@@ -23,6 +23,7 @@ var errNoListing = errors.New("the namespace has no socket according to this nod
 // A view is what one socket lists at one time. It is not modified once it is published.
 type view struct {
 	entries []*entry
+	logs    bool  // the namespace may read the logs of the entries
 	err     error // why there is no list
 
 	since    time.Time
@@ -54,7 +55,7 @@ func (s *socket) readView() *view {
 		return &view{err: errNoListing}
 	}
 
-	v := &view{}
+	v := &view{logs: own.Logs}
 	for _, namespace := range own.Visible {
 		project, err := readListing(store, namespace) // it is missing only if the namespace was deleted
 		if err != nil {
@@ -127,7 +128,7 @@ func hashID(parts ...string) string {
 func networkID(name string) string { return hashID("network", name) }
 
 func (v *view) equal(other *view) bool {
-	return (v.err == nil) == (other.err == nil) && reflect.DeepEqual(v.entries, other.entries)
+	return (v.err == nil) == (other.err == nil) && v.logs == other.logs && reflect.DeepEqual(v.entries, other.entries)
 }
 
 // find returns the entry with an ID, a name or a unique prefix of an ID, or nil.

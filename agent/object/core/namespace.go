@@ -85,7 +85,7 @@ const PolicyAllow = "allow"
 var Policies = []string{AnnotationHostPath, AnnotationNFS, AnnotationPrivileged, AnnotationCapabilities, discovery.AnnotationGrant}
 
 // PoliciesIn returns the sorted keys of the annotations that only administrators may set. They are the
-// Policies, and the namespaces that a discovery socket lists.
+// Policies, and those that widen a discovery socket.
 func PoliciesIn(annotations map[string]string) (keys []string) {
 	for key := range annotations {
 		if IsPolicy(key) {
@@ -98,7 +98,7 @@ func PoliciesIn(annotations map[string]string) (keys []string) {
 
 // IsPolicy reports whether PoliciesIn would return a key.
 func IsPolicy(key string) bool {
-	return slices.Contains(Policies, key) || strings.HasPrefix(key, discovery.ListPrefix)
+	return slices.Contains(Policies, key) || strings.HasPrefix(key, discovery.ListPrefix) || key == discovery.AnnotationLogs
 }
 
 func validatePolicies(p *schema.Problems, ns *corev1.Namespace) {

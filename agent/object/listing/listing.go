@@ -23,7 +23,9 @@ type Listing struct {
 
 	// Visible has the sorted namespaces that this namespace's own socket lists, and is empty without a
 	// grant. The leader adds a namespace only after it has written that one's Listing.
-	Visible  []string  `json:"visible,omitempty"`
+	Visible []string `json:"visible,omitempty"`
+	// Logs means that this namespace's own socket serves the logs of the Visible ones.
+	Logs     bool      `json:"logs,omitempty"`
 	Services []Service `json:"services,omitempty"` // sorted by name
 }
 

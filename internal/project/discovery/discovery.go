@@ -17,7 +17,9 @@ const (
 	// ListPrefix is followed by the name of another namespace that the socket lists. Each has its own
 	// key, so a command that adds one cannot remove another.
 	ListPrefix = AnnotationGrant + "."
-	// Allow is the only value of both.
+	// AnnotationLogs lets the socket serve the logs of all namespaces that it lists.
+	AnnotationLogs = AnnotationGrant + "-logs"
+	// Allow is the only value of each.
 	Allow = "allow"
 )
 
@@ -34,6 +36,21 @@ const (
 
 // Granted reports whether the annotations of a Namespace allow the socket.
 func Granted(annotations map[string]string) bool { return annotations[AnnotationGrant] == Allow }
+
+// LogsGranted reports whether the annotations of a Namespace allow the socket, and logs through it.
+func LogsGranted(annotations map[string]string) bool {
+	return Granted(annotations) && annotations[AnnotationLogs] == Allow
+}
+
+// LogsCommand returns the command that lets the socket of a namespace serve logs.
+func LogsCommand(namespace string) string {
+	return "skein annotate namespace " + namespace + " " + AnnotationLogs + "=" + Allow
+}
+
+// LogsConsequence describes AnnotationLogs.
+func LogsConsequence(namespace string) string {
+	return "the discovery socket of " + namespace + " serves the logs of all projects that it lists, which may contain passwords"
+}
 
 // Named returns the sorted namespaces that the annotations of a Namespace name with ListPrefix.
 func Named(annotations map[string]string) (names []string) {
@@ -64,13 +81,13 @@ func ListCommand(proxy, listed string) string {
 
 // Consequence describes a grant. visible includes the namespace proxy itself.
 func Consequence(proxy string, visible []string) string {
-	text := "the discovery socket of " + proxy + " lists the names, labels and addresses of the services in "
+	text := "the discovery socket of " + proxy + " lists the names, labels, addresses and resource usage of the services in "
 	if len(visible) < 2 {
 		return text + proxy
 	}
 
 	last := len(visible) - 1
-	return text + strings.Join(visible[:last], ", ") + " and " + visible[last] + "; these projects can redirect each other's sites"
+	return text + strings.Join(visible[:last], ", ") + " and " + visible[last] + "; behind a proxy, these projects can redirect each other's sites"
 }
 
 // Network modes. Any other mode is the name of the container's first network.

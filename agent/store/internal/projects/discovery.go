@@ -35,11 +35,17 @@ func (ru *Rules) WarnDiscovery(set *request.Set, i int) ([]string, error) {
 			ns.Name + " " + discovery.AnnotationGrant + "=" + discovery.Allow}, nil
 	}
 
+	var warnings []string
 	before := discovery.Visible(ns.Name, old.Annotations)
-	if slices.Equal(before, visible) {
-		return nil, nil
+	listChanged := !slices.Equal(before, visible)
+	if listChanged {
+		warnings = append(warnings, prefix+discovery.Consequence(ns.Name, visible))
 	}
-	warnings := []string{prefix + discovery.Consequence(ns.Name, visible)}
+	readsMore := listChanged || !discovery.LogsGranted(old.Annotations)
+	if readsMore && discovery.LogsGranted(ns.Annotations) {
+		warnings = append(warnings, prefix+discovery.LogsConsequence(ns.Name))
+	}
+
 	for _, name := range visible {
 		if name == ns.Name || slices.Contains(before, name) {
 			continue

@@ -7,6 +7,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"slices"
+	"strings"
 	"sync"
 
 	"github.com/skein-dev/skein/cli/compose"
@@ -27,9 +28,17 @@ func Grant(ctx context.Context, cluster *client.Cluster, proxy string, listed ..
 			annotations[discovery.ListPrefix+namespace] = discovery.Allow
 		}
 	}
+	return annotate(ctx, cluster, proxy, annotations)
+}
 
+// GrantLogs lets the discovery socket of a namespace serve logs.
+func GrantLogs(ctx context.Context, cluster *client.Cluster, namespace string) error {
+	return annotate(ctx, cluster, namespace, map[string]string{discovery.AnnotationLogs: discovery.Allow})
+}
+
+func annotate(ctx context.Context, cluster *client.Cluster, namespace string, annotations map[string]string) error {
 	patch, _ := json.Marshal(map[string]any{"metadata": map[string]any{"annotations": annotations}}) // strings always encode
-	_, err := cluster.Patch(ctx, &skeinv1.PatchRequest{Object: &skeinv1.ObjectRef{Kind: "namespace", Name: proxy}, MergePatch: patch})
+	_, err := cluster.Patch(ctx, &skeinv1.PatchRequest{Object: &skeinv1.ObjectRef{Kind: "namespace", Name: namespace}, MergePatch: patch})
 	return err
 }
 
@@ -101,4 +110,20 @@ func withoutReturned(ctx context.Context, cluster *client.Cluster, namespaces []
 		record, _ := dockerjournal.Get(ctx, cluster, namespace) // an error keeps the namespace
 		return record != nil && record.Phase == dockerproject.Returned
 	})
+}
+
+// MayRoute reports whether a workload with the given annotations may be a proxy. The socket of a project
+// without one serves a dashboard, on which the listed projects do not depend.
+func MayRoute(annotations map[string]string) bool {
+	containers, err := discovery.ParseContainers(annotations[discovery.AnnotationContainers])
+	return err != nil || slices.ContainsFunc(containers, func(c discovery.Container) bool {
+		isWeb := func(p discovery.Port) bool { return p.HostPort == 80 || p.HostPort == 443 }
+		onHost := c.NetworkMode == discovery.ModeHost && compose.ImageMayRoute(c.Image)
+		return onHost || slices.ContainsFunc(c.Ports, isWeb) || HasProxyImage(c.Image)
+	})
+}
+
+// HasProxyImage reports whether the name of an image is that of a proxy, or of a socket proxy in front of one.
+func HasProxyImage(image string) bool {
+	return slices.ContainsFunc([]string{"traefik", "caddy", "socket-proxy"}, func(program string) bool { return strings.Contains(image, program) })
 }

@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/skein-dev/skein/cli/compose"
+	"github.com/skein-dev/skein/cli/internal/project/proxies"
 	"github.com/skein-dev/skein/internal/docker/dockerengine"
 	"github.com/skein-dev/skein/internal/project/proxylabel"
 )
@@ -76,7 +77,7 @@ func mountsSocket(c dockerengine.Container) bool {
 // mayBeHostProxy reports whether a container may be a proxy on the host's network, which reaches all networks.
 // It publishes no ports there, so any program counts that is not known to use the socket for something else.
 func mayBeHostProxy(c dockerengine.Container) bool {
-	return c.HostConfig.NetworkMode.IsHost() && mountsSocket(c) && !compose.ImageNeedsDocker(c.Config.Image)
+	return c.HostConfig.NetworkMode.IsHost() && mountsSocket(c) && compose.ImageMayRoute(c.Config.Image)
 }
 
 // isProxy reports whether a container may route requests to others. Monitors mount the socket too.
@@ -84,12 +85,7 @@ func isProxy(c dockerengine.Container) bool {
 	if publishesWebPort(c) || mayBeHostProxy(c) {
 		return true
 	}
-	return mountsSocket(c) && hasProxyImage(c)
-}
-
-func hasProxyImage(c dockerengine.Container) bool {
-	isNamed := func(program string) bool { return strings.Contains(c.Config.Image, program) }
-	return slices.ContainsFunc([]string{"traefik", "caddy", "socket-proxy"}, isNamed)
+	return mountsSocket(c) && proxies.HasProxyImage(c.Config.Image)
 }
 
 func publishesWebPort(c dockerengine.Container) bool {
@@ -126,12 +122,34 @@ func (c *Candidate) GetsSocket() bool {
 func mayRoute(in *Input, namespace string) bool {
 	i := slices.IndexFunc(in.Sources, func(s *Source) bool { return s.Namespace == namespace })
 	return i < 0 || slices.ContainsFunc(in.Sources[i].Containers, func(c dockerengine.Container) bool {
-		return publishesWebPort(c) || hasProxyImage(c)
+		return publishesWebPort(c) || proxies.HasProxyImage(c.Config.Image)
 	})
 }
 
-// grants lets each socket list the projects that share a network with it, and that of a proxy also those
-// with labels for one.
+// showsAll reports whether a namespace had the socket in Docker for more than Traefik or Caddy. A dashboard or
+// a monitor shows containers that it cannot reach, and a socket proxy may serve one.
+func showsAll(in *Input, namespace string) bool {
+	i := slices.IndexFunc(in.Sources, func(s *Source) bool { return s.Namespace == namespace })
+	return i >= 0 && slices.ContainsFunc(in.Sources[i].Containers, func(c dockerengine.Container) bool {
+		onlyRoutes := strings.Contains(c.Config.Image, "traefik") || strings.Contains(c.Config.Image, "caddy")
+		return mountsSocket(c) && !onlyRoutes && !compose.ImageNeedsDocker(c.Config.Image)
+	})
+}
+
+// LogReaders returns the namespaces whose sockets get the grant for logs.
+func (p *Plan) LogReaders() (namespaces []string) {
+	for _, g := range p.Groups {
+		for _, project := range g.Projects {
+			if project.Manifest != nil && slices.ContainsFunc(project.Manifest.SocketUsers, compose.SocketUser.ReadsLogs) {
+				namespaces = append(namespaces, project.Namespace)
+			}
+		}
+	}
+	return namespaces
+}
+
+// grants lets each socket list the projects that share a network with it, that of a proxy also those with
+// labels for one, and that of a dashboard all projects of this Docker engine.
 func grants(in *Input, moving []*Project) (grants []Grant) {
 	listed := map[string][]string{}
 	for _, proxy := range in.Proxies {
@@ -148,16 +166,18 @@ func grants(in *Input, moving []*Project) (grants []Grant) {
 	for _, proxy := range slices.Sorted(maps.Keys(listed)) {
 		isNew := len(listed[proxy]) > 0
 		routes := mayRoute(in, proxy)
+		all := showsAll(in, proxy)
 		for _, p := range moving {
 			hasLabels := p.Manifest != nil && len(p.Manifest.ProxyLabels) > 0
 			isRouted := routes && hasLabels
-			if isRouted || p.isLinkedTo(in, proxy) {
+			if all || isRouted || p.isLinkedTo(in, proxy) {
 				listed[proxy] = append(listed[proxy], p.Namespace)
 			}
 		}
 		for _, s := range in.Sources {
 			hasRoutes := slices.ContainsFunc(s.Containers, func(c dockerengine.Container) bool { return len(routesOf(c)) > 0 })
-			if isNew && routes && s.Moved(in.Node) && hasRoutes {
+			isShown := all || routes && hasRoutes
+			if isNew && s.Moved(in.Node) && isShown {
 				listed[proxy] = append(listed[proxy], s.Namespace)
 			}
 		}
