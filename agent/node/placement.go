@@ -82,7 +82,7 @@ func amongDevices(spec *inplace.Spec, name string) bool {
 // checkPlacedClaim refuses a claim whose data returns to a host path. placed is the path that the Pod's
 // volume stands for, or "".
 func checkPlacedClaim(p *placement.ProjectPlacement, claim, placed string) error {
-	if slices.ContainsFunc(p.Status.Move.Held(), func(v inplace.Volume) bool { return v.Claim == claim }) {
+	if slices.ContainsFunc(p.Status.Move.Stopped(), func(v inplace.Volume) bool { return v.Claim == claim }) {
 		return fmt.Errorf("waiting for %s", p.Status.Move.Describe())
 	}
 	if _, converted := p.Status.VolumeOf(placed); placed != "" && !converted {
@@ -94,7 +94,7 @@ func checkPlacedClaim(p *placement.ProjectPlacement, claim, placed string) error
 // checkPlacedPath refuses a path whose data a project moves or has moved into a claim. namespace is that
 // of the Pod.
 func checkPlacedPath(p *placement.ProjectPlacement, namespace, name string) error {
-	_, held := inplace.Containing(p.Status.Move.Held(), name)
+	_, held := inplace.Containing(p.Status.Move.Stopped(), name)
 	_, aboveHeld := inplace.Below(p.Status.Move.Held(), name) // a link there could redirect the move
 	if held || aboveHeld {
 		return fmt.Errorf("waiting for %s", p.Status.Move.Describe())

@@ -263,6 +263,12 @@ func (w *podWorker) mountOne(ctx context.Context, lasting mounter, pod *corev1.P
 		return tmpfsMount(pod, m, v.EmptyDir, options), nil
 	case v.EmptyDir != nil:
 		out.Source, err = volumes.Empty(uid, v.Name, containerspec.EmptyDir(pod, v.EmptyDir))
+	case isUpload(pod, v):
+		readOnly = true
+		if sub == "" {
+			sub = volume.CurrentFiles
+		}
+		out.Source, out.Owner, err = w.uploadVolume(pod, v)
 	default:
 		readOnly = true
 		if options.Plain && sub == "" {
@@ -312,7 +318,7 @@ func (w *podWorker) refreshVolumes(pod *corev1.Pod) {
 	options, _ := mountopts.Parse(pod.Annotations[mountopts.Annotation]) // mountVolumes reports errors
 	for i := range pod.Spec.Volumes {
 		v := &pod.Spec.Volumes[i]
-		if options[v.Name].Plain || v.HostPath != nil || v.EmptyDir != nil || v.NFS != nil || core.ClaimOf(pod, v) != "" || !mountedBy(containerspec.AllMembers(pod), v.Name) {
+		if options[v.Name].Plain || isUpload(pod, v) || v.HostPath != nil || v.EmptyDir != nil || v.NFS != nil || core.ClaimOf(pod, v) != "" || !mountedBy(containerspec.AllMembers(pod), v.Name) {
 			continue
 		}
 		_, err := w.fileVolume(pod, v)

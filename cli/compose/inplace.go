@@ -17,7 +17,7 @@ import (
 )
 
 // A project in place keeps its bind mounts on one node. The cluster stores their places, so the conversion
-// reads none of the files, and has the same result on every computer.
+// reads only the uploaded files, and has the same result on every computer.
 //
 // Each mount first becomes a hostPath volume. Only placeMounts, which runs after the templates have been
 // hashed, selects the node and substitutes the claims of the paths that have been moved into volumes. Such a
@@ -185,7 +185,7 @@ func (p *pod) placedBind(m volumeMount) *corev1.VolumeMount {
 	case converted && statErr == nil:
 		p.c.warn(m.at, `%s is not used, because its data has been moved into a volume; change it there with "skein cp", or move it back with "%s"`,
 			p.c.displayPath(m.Source), inplace.ReturnCommand(p.c.namespace, stored.Path))
-	case converted:
+	case converted, !placing.Status.IsOnNode(name):
 	case !isHere && isFile(m.Source):
 		p.c.warn(m.at, "%s is not uploaded: the service mounts %s on node %s", p.c.displayPath(m.Source), name, placing.Spec.Node)
 	case isNew && isHere && isOwn && isAbsent(m.Source) && looksLikeFile(m.Source, m.Target):
@@ -193,7 +193,7 @@ func (p *pod) placedBind(m volumeMount) *corev1.VolumeMount {
 		p.c.localRefusals++ // the first pass does not know which files have been converted
 		return nil
 	}
-	return p.placedMount(m, name)
+	return p.placedMount(m, name, m.Source)
 }
 
 // placedVolume converts the mount of a named volume that is the directory name on the node.
@@ -201,10 +201,23 @@ func (p *pod) placedVolume(m volumeMount, name string) *corev1.VolumeMount {
 	if m.Volume != nil {
 		name = path.Join(name, path.Join("/", m.Volume.Subpath))
 	}
-	return p.placedMount(m, name)
+	return p.placedMount(m, name, p.c.localPathOf(name))
 }
 
-func (p *pod) placedMount(m volumeMount, name string) *corev1.VolumeMount {
+// localPathOf returns the place on this computer of a path on the node.
+func (c *converter) localPathOf(name string) string {
+	if dir := c.placing.Spec.Directory; inplace.Within(name, dir) {
+		return filepath.Join(c.project.WorkingDir, strings.TrimPrefix(name, dir))
+	}
+	return filepath.FromSlash(name)
+}
+
+// placedMount mounts the path name on the node. local is its place on this computer.
+func (p *pod) placedMount(m volumeMount, name, local string) *corev1.VolumeMount {
+	if u, uploaded := p.c.placing.Status.UploadOf(name); uploaded {
+		p.c.upload(u, local, m)
+	}
+
 	p.exclusive = p.exclusive || !m.ReadOnly && !slices.Contains(commonHostPaths, name)
 	volume := p.volume(objectName("node-"+name), hostPathVolume(name, corev1.HostPathUnset))
 	p.place(volume, inplace.Path{Path: name, ReadOnly: m.ReadOnly}, PlacedMount{Service: m.owner.Name, Target: m.Target, At: m.at})
@@ -270,7 +283,7 @@ func (p *pod) recordPlaced() {
 // pins reports whether any of the paths is still on the node.
 func (p *placing) pins(mounts inplace.Mounts) bool {
 	for _, name := range mounts.Paths {
-		if _, converted := p.Status.VolumeOf(name); !converted {
+		if p.Status.IsOnNode(name) {
 			return true
 		}
 	}
@@ -285,7 +298,7 @@ func (c *converter) placeMounts() {
 	}
 	for _, t := range p.templates {
 		spec := &c.workloadOf(t.service).template.Spec
-		p.substituteClaims(spec, t.mounts)
+		p.substituteSources(spec, t.mounts)
 		c.pin(spec, t)
 	}
 
@@ -311,19 +324,24 @@ func sameSpec(a, b inplace.Spec) bool {
 	return sameBase && slices.Equal(a.Paths, b.Paths) && slices.Equal(a.SharedVolumes, b.SharedVolumes)
 }
 
-func (p *placing) substituteClaims(spec *corev1.PodSpec, mounts inplace.Mounts) {
+func (p *placing) substituteSources(spec *corev1.PodSpec, mounts inplace.Mounts) {
 	for i := range spec.Volumes {
 		volume := &spec.Volumes[i]
 		name := mounts.Paths[volume.Name]
-		v, converted := p.Status.VolumeOf(name)
-		if !converted {
+		var subPath string
+		if v, converted := p.Status.VolumeOf(name); converted {
+			volume.VolumeSource = claimSource(v.Claim)
+			subPath = v.SubPath(name)
+		} else if u, uploaded := p.Status.UploadOf(name); uploaded {
+			volume.VolumeSource = uploadSource(u)
+			subPath = u.SubPath()
+		} else {
 			continue
 		}
 
-		volume.VolumeSource = claimSource(v.Claim)
 		for _, mount := range mountsOf(spec) {
 			if mount.Name == volume.Name {
-				mount.SubPath = v.SubPath(name)
+				mount.SubPath = subPath
 			}
 		}
 	}

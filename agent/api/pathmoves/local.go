@@ -1,22 +1,26 @@
 package pathmoves
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"io"
 	"maps"
+	"os"
 	"path"
 	"slices"
+	"sync"
+	"sync/atomic"
 	"time"
 
 	"connectrpc.com/connect/v2"
 
 	"github.com/skein-dev/skein/agent/api/backend"
+	"github.com/skein-dev/skein/agent/leader/pathmoves"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/placement"
 	"github.com/skein-dev/skein/agent/volume/hostmove"
 	"github.com/skein-dev/skein/consensus/state"
-	"github.com/skein-dev/skein/internal/backup/backupsource"
 	"github.com/skein-dev/skein/internal/project/inplace"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
@@ -26,6 +30,8 @@ const (
 	syncTimeout      = 10 * time.Second
 	progressInterval = 500 * time.Millisecond
 )
+
+var errMoveChanged = errors.New("the move has changed")
 
 // A localHost changes the files of this node.
 type localHost struct{ *Server }
@@ -85,6 +91,20 @@ func (h localHost) inspect(ctx context.Context, req *skeinv1.InspectPathRequest)
 	if err != nil {
 		return nil, refuse("", "%v", err)
 	}
+
+	switch {
+	case !req.GetUpload():
+	case req.GetBack():
+		if _, err := os.Lstat(resolved); err != nil {
+			return nil, refuse("copy it there first", "%s does not exist on node %s", name, h.Cfg.Name)
+		}
+		return &skeinv1.InspectPathResponse{RealPath: resolved}, nil
+	case h.checkIsData(p, name, resolved) == nil:
+		if found := h.readIfSmall(name, resolved, req.GetWritten()); found != nil {
+			return found, nil
+		}
+	}
+
 	if err := h.checkUnshared(name, resolved, req.GetOthers()); err != nil {
 		return nil, err
 	}
@@ -118,17 +138,22 @@ func (h localHost) checkHasFiles(name string) error {
 		"%s on node %s had files, and has vanished", lost, h.Cfg.Name)
 }
 
-// checkUnshared refuses a path whose files others mount. The mount of the root directory by a monitoring
-// agent does not count.
+// sharesFiles reports whether the mount of another path includes files of a resolved one. The mount of the
+// root directory by a monitoring agent does not count.
+func (h localHost) sharesFiles(resolved, other string) bool {
+	theirs, err := h.resolve(other)
+	if err != nil { // it cannot be mounted at present
+		theirs = other
+	}
+
+	overlaps := inplace.Within(theirs, resolved) || inplace.Within(resolved, theirs)
+	return overlaps && theirs != "/"
+}
+
+// checkUnshared refuses a path whose files others mount.
 func (h localHost) checkUnshared(name, resolved string, others map[string]string) error {
 	for _, other := range slices.Sorted(maps.Keys(others)) {
-		theirs, err := h.resolve(other)
-		if err != nil { // it cannot be mounted at present
-			theirs = other
-		}
-
-		overlaps := inplace.Within(theirs, resolved) || inplace.Within(resolved, theirs)
-		if !overlaps || theirs == "/" {
+		if !h.sharesFiles(resolved, other) {
 			continue
 		}
 		hint := "a volume belongs to one project; leave the path in place, or remove the other mount"
@@ -162,25 +187,26 @@ func (h localHost) checkIsData(p *placement.ProjectPlacement, name, resolved str
 	return nil
 }
 
-// begin returns the path of a step and whether it moves back. It excludes the steps of an earlier leader
+// begin returns the volume of a step and whether it moves back. It excludes the steps of an earlier leader
 // until unlock is called.
-func (h localHost) begin(ctx context.Context, step *skeinv1.PathStep) (_ hostmove.Move, back bool, unlock func(), err error) {
+func (h localHost) begin(ctx context.Context, step *skeinv1.PathStep) (_ inplace.Volume, back bool, unlock func(), err error) {
 	unlock, err = h.paths.Lock(ctx, []string{step.GetPath()})
 	if err != nil {
-		return hostmove.Move{}, false, nil, err
+		return inplace.Volume{}, false, nil, err
 	}
 
 	p, err := h.await(ctx, step.GetNamespace(), func(p *placement.ProjectPlacement) bool {
 		move := p.Status.Move
-		return move.Active() && move.ID == step.GetMove() && string(move.Phase) == step.GetPhase() && slices.Contains(move.Paths(), step.GetPath())
+		hasPath := slices.ContainsFunc(move.Held(), func(v inplace.Volume) bool { return v.Path == step.GetPath() })
+		return hasPath && move.ID == step.GetMove() && string(move.Phase) == step.GetPhase()
 	})
 	if err != nil {
 		unlock()
-		return hostmove.Move{}, false, nil, err
+		return inplace.Volume{}, false, nil, err
 	}
 
 	v, _ := inplace.Containing(p.Status.Move.Volumes, step.GetPath())
-	return moveOf(v), p.Status.Move.Back, unlock, nil
+	return v, p.Status.Move.Back, unlock, nil
 }
 
 func moveOf(v inplace.Volume) hostmove.Move {
@@ -191,43 +217,95 @@ func moveOf(v inplace.Volume) hostmove.Move {
 	return m
 }
 
-func (h localHost) copyPath(ctx context.Context, req *skeinv1.CopyPathRequest, progress func(read, total int64)) (*skeinv1.FilledVolume, error) {
-	m, _, unlock, err := h.begin(ctx, req.GetStep())
+func (h localHost) copyPath(ctx context.Context, req *skeinv1.CopyPathRequest, progress func(pathmoves.Progress)) (*skeinv1.FilledVolume, error) {
+	if h.Disk == nil {
+		return nil, refuse("", "the volumes of node %s do not support files", h.Cfg.Name)
+	}
+	v, _, unlock, err := h.begin(ctx, req.GetStep())
 	if err != nil {
 		return nil, err
 	}
 	defer unlock()
 
-	readCtx, meter := backupsource.WithMeter(ctx)
-	defer reportEvery(progressInterval, func() { progress(meter.Counts()) })()
+	var read atomic.Int64
+	var caughtUp atomic.Bool
+	defer reportEvery(progressInterval, func() { progress(pathmoves.Progress{Read: read.Load(), Total: v.Bytes, CaughtUp: caughtUp.Load()}) })()
 
-	var filled *skeinv1.FilledVolume
-	err = pipe(
-		func(w io.Writer) error { return m.Export(readCtx, w, h.Cfg.Now()) },
-		func(r io.Reader) (err error) {
-			filled, err = h.Cfg.Backups.Fill(ctx, req.GetFill(), []io.Reader{r})
-			return err
-		})
-	return filled, failure(ctx, err)
+	exportCtx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	stopping, stopped := make(chan struct{}), make(chan struct{})
+	go func() {
+		if h.followPhases(exportCtx, req.GetStep(), stopping, stopped) != nil {
+			cancel()
+		}
+	}()
+
+	filled, err := moveOf(v).Export(exportCtx, hostmove.Export{
+		Volumes: h.Disk, ID: req.GetFill().GetVolume(), DeviceBytes: req.GetFill().GetDeviceBytes(),
+		Stopping: stopping, Stopped: stopped, Progress: read.Store, CaughtUp: func() { caughtUp.Store(true) },
+	})
+	if err != nil {
+		return nil, failure(exportCtx, err)
+	}
+
+	out := &skeinv1.FilledVolume{MomentUnixMs: h.Cfg.Now().UnixMilli(), Files: filled.Files, Bytes: filled.Bytes, ImageBytes: filled.ImageBytes}
+	if filled.Warning != "" {
+		out.Notices = []string{"the volume for " + v.Path + ": " + filled.Warning}
+	}
+	return out, nil
+}
+
+// followPhases closes the channels of a hostmove.Export. It fails if the move takes another way than to
+// the phase Copying.
+func (h localHost) followPhases(ctx context.Context, step *skeinv1.PathStep, stopping, stopped chan<- struct{}) error {
+	watch := h.Local().Changed(state.Selector{Kind: object.KindProjectPlacement})
+	defer watch.Close()
+	noteStopping := sync.OnceFunc(func() { close(stopping) })
+
+	for {
+		p, err := object.PlacementOf(h.Local(), step.GetNamespace())
+		if p == nil || !p.Status.Move.Active() || p.Status.Move.ID != step.GetMove() {
+			return cmp.Or(err, errMoveChanged)
+		}
+
+		switch p.Status.Move.Phase {
+		case inplace.Syncing:
+		case inplace.Stopping:
+			noteStopping()
+		case inplace.Copying:
+			noteStopping()
+			close(stopped)
+			return nil
+		default:
+			return errMoveChanged
+		}
+
+		select {
+		case <-watch.C():
+		case <-ctx.Done():
+			return ctx.Err()
+		}
+	}
 }
 
 func (h localHost) stage(ctx context.Context, step *skeinv1.PathStep, archive io.Reader) error {
-	m, _, unlock, err := h.begin(ctx, step)
+	v, _, unlock, err := h.begin(ctx, step)
 	if err != nil {
 		return err
 	}
 	defer unlock()
 
-	return failure(ctx, m.Stage(ctx, archive))
+	return failure(ctx, moveOf(v).Stage(ctx, archive))
 }
 
 func (h localHost) settle(ctx context.Context, step *skeinv1.PathStep) ([]string, error) {
-	m, back, unlock, err := h.begin(ctx, step)
+	v, back, unlock, err := h.begin(ctx, step)
 	if err != nil {
 		return nil, err
 	}
 	defer unlock()
 
+	m := moveOf(v)
 	var displaced string
 	switch {
 	case step.GetPhase() == string(inplace.Placing):

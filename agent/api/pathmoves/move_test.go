@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -19,6 +20,7 @@ import (
 	"github.com/skein-dev/skein/agent/object/storage"
 	"github.com/skein-dev/skein/consensus/state"
 	"github.com/skein-dev/skein/internal/docker/dockerproject"
+	"github.com/skein-dev/skein/internal/project/inplace"
 	logv1 "github.com/skein-dev/skein/proto/log/v1"
 )
 
@@ -42,7 +44,7 @@ func TestPathsMoveIntoVolumesAndBack(t *testing.T) {
 	w.wantFile("data/order", "second")
 	w.wantFile("app.conf", "setting")
 
-	replaced, _ := filepath.Glob(w.dir + "/app.conf.replaced-*")
+	replaced, _ := filepath.Glob(w.dir + "/app.conf.replaced-*/app.conf")
 	if len(replaced) != 1 {
 		t.Fatalf("got the replaced files %q, want one", replaced)
 	}
@@ -50,7 +52,7 @@ func TestPathsMoveIntoVolumesAndBack(t *testing.T) {
 	if info, err := os.Stat(w.path("data")); err != nil || info.Mode().Perm() != 0o750 {
 		t.Errorf("./data has lost its mode: %v, %v", info, err)
 	}
-	if left, _ := filepath.Glob(w.dir + "/.*.tmp"); len(left) > 0 {
+	if left, _ := filepath.Glob(w.dir + "/*/.*.tmp"); len(left) > 0 {
 		t.Errorf("left %q", left)
 	}
 }
@@ -66,10 +68,18 @@ func TestApplyRemovesAConvertedMount(t *testing.T) {
 	w.wantMounts("./app.conf", "n1")
 }
 
-func TestCopyBeginsAfterThePodsHaveStopped(t *testing.T) {
+func TestPodsStopOnlyForTheLastChanges(t *testing.T) {
 	w := newWorld(t)
 	pod := w.runningPod()
 	w.Put(pod)
+	copiedAhead := false
+	w.disk.onCatchUp = func(_ context.Context, dir string) error {
+		row, _ := w.Consensus.Store().Get(object.KeyOf(pod))
+		meta, err := object.Meta(row)
+		_, copyErr := os.Stat(dir + "/order")
+		copiedAhead = meta.GetDeletionTimestamp() == nil && len(w.stored().Status.Move.Stopped()) == 0
+		return errors.Join(err, copyErr, os.WriteFile(w.path("data/in/new"), []byte("during the copy"), 0o600))
+	}
 	done := make(chan error)
 	go func() { done <- w.move(false, "data") }()
 
@@ -86,6 +96,83 @@ func TestCopyBeginsAfterThePodsHaveStopped(t *testing.T) {
 	_, err := w.Consensus.Commit(t.Context(), &logv1.Txn{Ops: []*logv1.Op{object.Remove(row, time.Now())}})
 	w.check(err, <-done)
 	w.wantFile(w.disk.dir("dir-data")+"/order", "at the shutdown")
+	w.wantFile(w.disk.dir("dir-data")+"/in/new", "during the copy")
+	if !copiedAhead {
+		t.Error("the Pod was stopped before the first copy was complete")
+	}
+}
+
+func TestFailureBeforeTheStopLeavesThePodsAlone(t *testing.T) {
+	w := newWorld(t)
+	pod := w.runningPod()
+	w.Put(pod)
+	w.disk.onCatchUp = func(_ context.Context, dir string) error {
+		if _, err := os.Stat(dir + "/order"); err != nil {
+			return nil // the copy of app.conf waits for that of data
+		}
+		return errors.New("no space left on device")
+	}
+
+	w.wantError(w.move(false, "."), "no space left on device")
+	row, _ := w.Consensus.Store().Get(object.KeyOf(pod))
+	if meta, err := object.Meta(row); err != nil || meta.GetDeletionTimestamp() != nil {
+		t.Errorf("the Pod was deleted: %v", err)
+	}
+	if entries, _ := os.ReadDir(w.dir); len(entries) != 2 {
+		t.Errorf("the directory has %v", entries)
+	}
+}
+
+func TestNextLeaderLetsThePodsRunWhileItCopiesAgain(t *testing.T) {
+	w := newWorld(t)
+	pod := w.runningPod()
+	w.Put(pod)
+	var phases []inplace.Phase
+	w.disk.onCatchUp = func(context.Context, string) error {
+		phases = append(phases, w.stored().Status.Move.Phase)
+		return nil
+	}
+	watch := w.Consensus.Store().Changed(state.Selector{Kind: object.KindProjectPlacement})
+	defer watch.Close()
+	done := make(chan error)
+	go func() { done <- w.move(false, "data") }()
+	for move := w.stored().Status.Move; move == nil || move.Phase != inplace.Stopping; move = w.stored().Status.Move {
+		<-watch.C()
+	}
+
+	w.stopLeader()
+	row, _ := w.Consensus.Store().Get(object.KeyOf(pod))
+	_, err := w.Consensus.Commit(t.Context(), &logv1.Txn{Ops: []*logv1.Op{object.Remove(row, time.Now())}})
+	w.startLeader()
+	w.check(err, <-done)
+	w.wantFile(w.disk.dir("dir-data")+"/order", "first")
+	if !slices.Equal(phases, []inplace.Phase{inplace.Syncing, inplace.Syncing}) {
+		t.Errorf("the files were copied in the phases %q, want Syncing for each leader", phases)
+	}
+}
+
+func TestDirectoryThatIsReplacedDuringTheCopyStaysInPlace(t *testing.T) {
+	w := newWorld(t)
+	w.disk.onCatchUp = func(context.Context, string) error {
+		return errors.Join(os.Rename(w.path("data"), w.path("old")), os.Mkdir(w.path("data"), 0o755), os.WriteFile(w.path("data/order"), []byte("new"), 0o600))
+	}
+
+	w.wantError(w.move(false, "data"), "was replaced")
+	w.wantFile("data/order", "new")
+}
+
+func TestRenamedFilesAreHiddenFromGit(t *testing.T) {
+	w := newWorld(t)
+	w.write(".gitignore", "/data\n/app.conf\n")
+	w.check(w.move(false, "."))
+	w.write("app.conf", "checked out again")
+	w.check(w.move(true, "."))
+
+	cmd := exec.CommandContext(t.Context(), "sh", "-c", "git init -q && git status --porcelain --untracked-files=all")
+	cmd.Dir = w.dir
+	if out, err := cmd.Output(); string(out) != "?? .gitignore\n" {
+		t.Errorf("git would add:\n%s%v", out, err)
+	}
 }
 
 func TestNextLeaderContinuesAMove(t *testing.T) {
@@ -175,7 +262,7 @@ func TestFailedMoveBackKeepsTheVolume(t *testing.T) {
 
 	w.wantError(w.move(true, "data"), "the move was canceled")
 	w.wantMounts("dir-data:", "dir-data:in", "./app.conf", "n1")
-	if left, _ := filepath.Glob(w.dir + "/.*.tmp"); len(left) > 0 {
+	if left, _ := filepath.Glob(w.dir + "/*.replaced-*"); len(left) > 0 {
 		t.Errorf("left %q", left)
 	}
 }
@@ -187,8 +274,8 @@ func TestNodeDeletesTheCopyOfAMoveThatEndedWithoutIt(t *testing.T) {
 	w.wantError(w.move(true, "data"), "the move was canceled")
 
 	aside := w.stored().Status.Move.Volumes[0].Aside
-	partial := "." + filepath.Base(aside) + ".tmp"
-	w.check(os.Mkdir(w.path(partial), 0o700))
+	partial := filepath.Dir(aside) + "/.data.tmp"
+	w.check(os.MkdirAll(partial, 0o700))
 	w.write(partial+"/order", "fir")
 
 	stopped, stop := context.WithCancel(t.Context())
@@ -294,6 +381,7 @@ func TestMoveRefusals(t *testing.T) {
 		{"data", "before its disk is 90% full", func(w *world) {
 			w.Backend.Cfg.DiskUsage = func(string) (storage.DiskUsage, bool) { return storage.DiskUsage{Size: 100 << 30, Free: 8 << 30}, true }
 		}},
+		{"data", "runs an older version", func(w *world) { w.Backend.Cfg.Format = func() uint32 { return 16 } }},
 		{"data", "from Docker has not finished", func(w *world) { w.link(dockerproject.InStarting) }},
 		{"data", "to Docker has not finished", func(w *world) { w.link(dockerproject.OutWriting) }},
 		{"data", "belongs to Docker", func(w *world) { w.link(dockerproject.Returned) }},

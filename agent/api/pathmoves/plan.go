@@ -56,28 +56,19 @@ func (s *Server) plan(ctx context.Context, project *placement.ProjectPlacement, 
 		return nil, err
 	}
 
-	move := &inplace.Move{ID: req.GetId(), Back: p.back, Phase: inplace.Copying}
+	move := &inplace.Move{ID: req.GetId(), Back: p.back, Phase: inplace.Syncing}
+	add := p.add
+	if p.back {
+		move.Phase = inplace.Copying
+		add = p.addBack
+	}
 	for _, name := range selected {
-		v, converted := project.Status.VolumeOf(name)
-		if converted != p.back {
-			continue // it is where it should be
-		}
-		if !converted {
-			v = inplace.Volume{Path: name}
-		}
-		if err := p.checkUsers(v); err != nil {
+		if err := add(ctx, move, name, selected); err != nil {
 			return nil, err
 		}
-		if err := p.inspect(ctx, &v, selected); err != nil {
-			return nil, err
-		}
-		if !converted {
-			v.Claim = p.claimName(v, move.Volumes)
-		}
-		move.Volumes = append(move.Volumes, v)
 	}
 
-	if len(move.Volumes) == 0 {
+	if len(move.Paths()) == 0 {
 		move.Phase = inplace.Finishing // it still converts or moves the other claims
 	}
 	if err := p.checkRoom(move); err != nil {
@@ -85,6 +76,49 @@ func (s *Server) plan(ctx context.Context, project *placement.ProjectPlacement, 
 	}
 	p.planClaims(move, selected)
 	return move, nil
+}
+
+// add adds one of the selected paths to a move into claims, unless it is converted.
+func (p *planner) add(ctx context.Context, move *inplace.Move, name string, selected []string) error {
+	if !p.project.Status.IsOnNode(name) {
+		return nil
+	}
+
+	v := inplace.Volume{Path: name}
+	found, err := p.inspect(ctx, &v, selected)
+	if err != nil {
+		return err
+	}
+	if len(found.GetUpload()) > 0 {
+		return p.addUploads(ctx, move, name)
+	}
+
+	v.File = found.GetFile()
+	v.Bytes = found.GetBytes()
+	v.Claim = p.claimName(v, move.Volumes)
+	move.Volumes = append(move.Volumes, v)
+	return nil
+}
+
+// addBack is like add for a move back.
+func (p *planner) addBack(ctx context.Context, move *inplace.Move, name string, selected []string) error {
+	if _, uploaded := p.project.Status.UploadOf(name); uploaded {
+		return p.returnUploads(ctx, move, name)
+	}
+	v, converted := p.project.Status.VolumeOf(name)
+	if !converted {
+		return nil
+	}
+
+	found, err := p.inspect(ctx, &v, selected)
+	if err != nil {
+		return err
+	}
+	if err := p.measureClaim(ctx, &v, found.GetFreeBytes()); err != nil {
+		return err
+	}
+	move.Volumes = append(move.Volumes, v)
+	return nil
 }
 
 func (p *planner) readUsers() (err error) {
@@ -133,6 +167,9 @@ func (p *planner) selectPaths(requested []string) (selected []string, _ error) {
 	candidates := p.pathsOf(p.project)
 	for _, v := range p.project.Status.Volumes {
 		candidates = append(candidates, v.Path)
+	}
+	for _, u := range p.project.Status.Uploads {
+		candidates = append(candidates, u.Path)
 	}
 	slices.Sort(candidates)
 	candidates = slices.Compact(candidates)
@@ -234,17 +271,24 @@ func checkUser(obj object.Object, v inplace.Volume) error {
 	return nil
 }
 
-// inspect has the node check a path, and completes v.
-func (p *planner) inspect(ctx context.Context, v *inplace.Volume, selected []string) error {
+func (p *planner) refuseMissingNode() error {
+	hint := `put the project's directory on another node, and run "skein apply --in-place --node NAME -p ` + p.project.Namespace + `" in it`
+	return refuse(hint, "project %s is placed on node %s, which is not in this cluster", p.project.Namespace, p.project.Spec.Node)
+}
+
+// inspect checks the users of a path, has the node check its files, and sets v.Aside.
+func (p *planner) inspect(ctx context.Context, v *inplace.Volume, selected []string) (*skeinv1.InspectPathResponse, error) {
+	if err := p.checkUsers(*v); err != nil {
+		return nil, err
+	}
 	node := p.project.Spec.Node
 	if _, exists := p.Node(node); !exists {
-		hint := `put the project's directory on another node, and run "skein apply --in-place --node NAME -p ` + p.project.Namespace + `" in it`
-		return refuse(hint, "project %s is placed on node %s, which is not in this cluster", p.project.Namespace, node)
+		return nil, p.refuseMissingNode()
 	}
 
-	others, err := p.otherMounts(v.Path)
+	others, written, err := p.otherMounts(v.Path)
 	if err != nil {
-		return err
+		return nil, err
 	}
 	for _, name := range selected { // two links may lead to one directory
 		if name != v.Path {
@@ -253,19 +297,13 @@ func (p *planner) inspect(ctx context.Context, v *inplace.Volume, selected []str
 	}
 
 	found, err := p.host(node).inspect(ctx, &skeinv1.InspectPathRequest{
-		Namespace: p.project.Namespace, Path: v.Path, Others: others, Back: p.back,
+		Namespace: p.project.Namespace, Path: v.Path, Others: others, Back: p.back, Upload: !p.back, Written: written,
 	})
 	if err != nil {
-		return err
+		return nil, err
 	}
-
 	v.Aside = inplace.AsideName(found.GetRealPath(), p.back, p.Cfg.Now())
-	if p.back {
-		return p.measureClaim(ctx, v, found.GetFreeBytes())
-	}
-	v.File = found.GetFile()
-	v.Bytes = found.GetBytes()
-	return nil
+	return found, nil
 }
 
 // measureClaim sets the size of a volume that moves back, and refuses one that cannot fit beside its path.
@@ -297,13 +335,16 @@ func refuseDamage(namespace string, v inplace.Volume, report damage.Report) erro
 }
 
 // otherMounts returns the host paths that may be mounted on the project's node, with their users. It omits
-// the project's own mounts within name.
-func (p *planner) otherMounts(name string) (map[string]string, error) {
+// the project's own mounts within name. written has all paths that may be mounted for writing.
+func (p *planner) otherMounts(name string) (others map[string]string, written []string, _ error) {
 	node := p.project.Spec.Node
 	store := p.Cfg.Consensus.Store()
-	others := map[string]string{}
-	add := func(namespace, other, user string) {
+	others = map[string]string{}
+	add := func(namespace, other, user string, readOnly bool) {
 		other = path.Clean(other)
+		if !readOnly {
+			written = append(written, other)
+		}
 		if namespace != p.project.Namespace || !inplace.Within(other, name) {
 			others[other] = user
 		}
@@ -316,19 +357,19 @@ func (p *planner) otherMounts(name string) (map[string]string, error) {
 		}
 		for _, v := range spec.Volumes {
 			if v.HostPath != nil {
-				add(obj.GetNamespace(), v.HostPath.Path, nameOf(obj)+" in namespace "+obj.GetNamespace())
+				add(obj.GetNamespace(), v.HostPath.Path, nameOf(obj)+" in namespace "+obj.GetNamespace(), placement.Request(templateOf(obj), &v).ReadOnly)
 			}
 		}
 	}
 
 	placements, err := object.PlacementsOn(store, node)
 	if err != nil {
-		return nil, err
+		return nil, nil, err
 	}
 	for _, project := range placements {
 		for _, other := range p.pathsOf(project) {
-			if _, converted := project.Status.VolumeOf(other); !converted {
-				add(project.Namespace, other, "project "+project.Namespace)
+			if _, converted := project.Status.VolumeOf(other); !converted { // each apply reads an upload
+				add(project.Namespace, other, "project "+project.Namespace, !project.Spec.Allows(inplace.Path{Path: other}))
 			}
 		}
 	}
@@ -337,15 +378,15 @@ func (p *planner) otherMounts(name string) (map[string]string, error) {
 		pv, err := object.Decode[corev1.PersistentVolume](row)
 		switch {
 		case err != nil:
-			return nil, err
+			return nil, nil, err
 		case cmp.Or(storage.VolumeNode(pv), node) != node:
 		case pv.Spec.HostPath != nil:
-			add("", pv.Spec.HostPath.Path, nameOf(pv))
+			add("", pv.Spec.HostPath.Path, nameOf(pv), false)
 		case pv.Spec.Local != nil:
-			add("", pv.Spec.Local.Path, nameOf(pv))
+			add("", pv.Spec.Local.Path, nameOf(pv), false)
 		}
 	}
-	return others, nil
+	return others, written, nil
 }
 
 // checkRoom refuses a move whose copy cannot fit, before any service stops. A copy in the node's headroom
@@ -415,10 +456,7 @@ func (p *planner) planClaims(move *inplace.Move, selected []string) {
 			continue
 		}
 
-		remaining := slices.DeleteFunc(placement.Paths(template), func(name string) bool {
-			_, converted := after.Status.VolumeOf(name)
-			return converted
-		})
+		remaining := slices.DeleteFunc(placement.Paths(template), func(name string) bool { return !after.Status.IsOnNode(name) })
 		if !p.back && len(remaining) > 0 {
 			move.Notes = append(move.Notes, fmt.Sprintf("service %s cannot fail over, because it still mounts %s",
 				template.Meta.Labels[release.LabelService], strings.Join(remaining, ", ")))

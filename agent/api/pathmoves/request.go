@@ -26,6 +26,9 @@ import (
 )
 
 const (
+	// liveFormat is the first stored format with the phase Syncing, with uploads and with holders.
+	liveFormat = 17
+
 	maxID = 64
 	// maxAttempts limits how often a transaction is planned again after a conflict.
 	maxAttempts    = 10
@@ -50,18 +53,21 @@ func (h *handler) PlanPathMove(ctx context.Context, req *skeinv1.MovePathsReques
 
 	out := &skeinv1.PathMovePlan{}
 	move := p.project.Status.Move
-	if p.isStored || len(move.Volumes) == 0 {
+	if p.isStored || len(move.Paths()) == 0 {
 		return out, nil
 	}
 	for _, v := range move.Volumes {
 		out.Paths = append(out.Paths, &skeinv1.PlannedPath{Path: v.Path, Claim: v.Claim, Bytes: v.Bytes})
+	}
+	for _, u := range move.Uploads {
+		out.Paths = append(out.Paths, &skeinv1.PlannedPath{Path: u.Path, Secret: u.Secret})
 	}
 	out.Notes = move.Notes
 	out.Services, err = h.stoppedServices(p.project)
 	return out, err
 }
 
-// stoppedServices returns the sorted names of the workloads that a project's move stops.
+// stoppedServices returns the sorted names of the workloads that a project's move restarts.
 func (s *Server) stoppedServices(p *placement.ProjectPlacement) (names []string, _ error) {
 	workloads, err := object.Workloads(s.Cfg.Consensus.Store(), p.Namespace)
 	if err != nil {
@@ -69,12 +75,19 @@ func (s *Server) stoppedServices(p *placement.ProjectPlacement) (names []string,
 	}
 
 	for _, obj := range workloads {
-		if !hasEnded(obj) && placement.UsesAny(templateOf(obj).Spec, p.Status.Move.Volumes) {
+		if !hasEnded(obj) && mountsAny(obj, p.Status.Move) {
 			names = append(names, obj.GetName())
 		}
 	}
 	slices.Sort(names)
 	return names, nil
+}
+
+// mountsAny reports whether a workload has a bind mount within one of the paths of a move.
+func mountsAny(obj object.Object, move *inplace.Move) bool {
+	return slices.ContainsFunc(placement.Paths(templateOf(obj)), func(name string) bool {
+		return slices.ContainsFunc(move.Paths(), func(moved string) bool { return inplace.Within(name, moved) })
+	})
 }
 
 // MovePaths starts a move, and reports its progress until the services run again.
@@ -153,6 +166,9 @@ func (s *Server) prepare(ctx context.Context, namespace string, req *skeinv1.Mov
 		return nil, refuse("try again when it has ended", "%s is running", move.Describe())
 	}
 
+	if s.Cfg.Format != nil && s.Cfg.Format() < liveFormat {
+		return nil, refuse(`upgrade every node first; "skein get nodes -o wide" shows their versions`, "a node runs an older version that moves paths differently")
+	}
 	stillIdle, err := checkIdle(store, namespace)
 	if err != nil {
 		return nil, err
@@ -174,8 +190,7 @@ func (s *Server) continues(project *placement.ProjectPlacement, req *skeinv1.Mov
 
 	selected, err := p.selectPaths(req.GetPaths())
 	return err == nil && !slices.ContainsFunc(selected, func(name string) bool {
-		_, converted := project.Status.VolumeOf(name)
-		return converted == p.back && !slices.Contains(move.Paths(), name)
+		return project.Status.IsOnNode(name) != p.back && !slices.Contains(move.Paths(), name)
 	})
 }
 
@@ -310,12 +325,8 @@ func (s *Server) unreadyService(p *placement.ProjectPlacement) (string, error) {
 			return "", err
 		}
 
-		hasPath := slices.ContainsFunc(placement.Paths(templateOf(d)), func(name string) bool {
-			_, moved := inplace.Containing(move.Volumes, name)
-			return moved
-		})
 		hasClaim := slices.ContainsFunc(podspec.Claims(&d.Spec.Template.Spec), func(name string) bool { return slices.Contains(move.Claims, name) })
-		if !hasPath && !hasClaim {
+		if !mountsAny(d, move) && !hasClaim {
 			continue
 		}
 

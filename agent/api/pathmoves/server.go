@@ -16,6 +16,7 @@ import (
 	"github.com/skein-dev/skein/agent/api/volumes"
 	"github.com/skein-dev/skein/agent/internal/keylock"
 	"github.com/skein-dev/skein/agent/leader/pathmoves"
+	"github.com/skein-dev/skein/agent/volume/hostmove"
 	"github.com/skein-dev/skein/consensus/state"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 	"github.com/skein-dev/skein/proto/skein/v1/skeinv1connect"
@@ -35,6 +36,7 @@ type Server struct {
 
 	// These fields must be set before the first request.
 	Local    func() *state.Store     // returns the node's own copy of the cluster's state
+	Disk     hostmove.Volumes        // nil if the node's volumes have no files
 	DataDir  string                  // the agent's directory
 	Vanished func(dir string) string // returns a path in dir that has lost its files, or ""
 	// Activity returns what the leader's controller is doing for the move in a namespace.
@@ -59,14 +61,14 @@ func (s *Server) RegisterPeer(server *connect.Server) {
 // A host has the files of a placement. See PathMovePeerService.
 type host interface {
 	inspect(context.Context, *skeinv1.InspectPathRequest) (*skeinv1.InspectPathResponse, error)
-	copyPath(ctx context.Context, req *skeinv1.CopyPathRequest, progress func(read, total int64)) (*skeinv1.FilledVolume, error)
+	copyPath(ctx context.Context, req *skeinv1.CopyPathRequest, progress func(pathmoves.Progress)) (*skeinv1.FilledVolume, error)
 	stage(ctx context.Context, step *skeinv1.PathStep, archive io.Reader) error
 	settle(context.Context, *skeinv1.PathStep) (notes []string, err error)
 }
 
 const (
 	chunkSize  = 256 << 10
-	maxMessage = 4 * chunkSize
+	maxMessage = 8 * chunkSize // also holds an upload
 )
 
 func (s *Server) host(node string) host {
@@ -91,7 +93,7 @@ func (h remoteHost) inspect(ctx context.Context, req *skeinv1.InspectPathRequest
 	return resp, nil
 }
 
-func (h remoteHost) copyPath(ctx context.Context, req *skeinv1.CopyPathRequest, progress func(read, total int64)) (*skeinv1.FilledVolume, error) {
+func (h remoteHost) copyPath(ctx context.Context, req *skeinv1.CopyPathRequest, progress func(pathmoves.Progress)) (*skeinv1.FilledVolume, error) {
 	stream, err := h.client.CopyPath(ctx, req)
 	if err != nil {
 		return nil, h.server.Unreachable(h.node, err)
@@ -106,7 +108,7 @@ func (h remoteHost) copyPath(ctx context.Context, req *skeinv1.CopyPathRequest, 
 		if msg.GetFilled() != nil {
 			return msg.GetFilled(), nil
 		}
-		progress(msg.GetBytesRead(), msg.GetBytesTotal())
+		progress(pathmoves.Progress{Read: msg.GetBytesRead(), Total: msg.GetBytesTotal(), CaughtUp: msg.GetCaughtUp()})
 	}
 }
 
@@ -162,8 +164,8 @@ func (p *peerHandler) CopyPath(ctx context.Context, req *skeinv1.CopyPathRequest
 		return err
 	}
 
-	filled, err := localHost{p.Server}.copyPath(ctx, req, func(read, total int64) {
-		_ = stream.Send(&skeinv1.CopyPathResponse{BytesRead: read, BytesTotal: total}) // a failure also ends ctx
+	filled, err := localHost{p.Server}.copyPath(ctx, req, func(progress pathmoves.Progress) {
+		_ = stream.Send(&skeinv1.CopyPathResponse{BytesRead: progress.Read, BytesTotal: progress.Total, CaughtUp: progress.CaughtUp}) // a failure also ends ctx
 	})
 	if err != nil {
 		return err

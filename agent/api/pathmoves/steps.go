@@ -16,11 +16,13 @@ import (
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
+const writerName = "skein volume mirror"
+
 // The leader's controller reaches the nodes and the volumes through these methods.
 var _ pathmoves.API = (*Server)(nil)
 
 // CopyIn creates a claim from the files of a path.
-func (s *Server) CopyIn(ctx context.Context, step pathmoves.Step, manifest []byte, progress func(read, total int64)) (notes []string, nodeFailed bool, err error) {
+func (s *Server) CopyIn(ctx context.Context, step pathmoves.Step, manifest []byte, progress func(pathmoves.Progress)) (notes []string, nodeFailed bool, err error) {
 	notes, err = s.Volumes.FillClaim(ctx, volumes.Filling{
 		Namespace: step.GetNamespace(), Claim: step.Volume.Claim, Node: step.Node, Manifest: manifest, Bytes: step.Volume.Bytes,
 		Fill: func(ctx context.Context, start *skeinv1.FillVolumeStart) (*skeinv1.FilledVolume, error) {
@@ -55,7 +57,7 @@ func (s *Server) Settle(ctx context.Context, step pathmoves.Step) (notes []strin
 
 // DeleteObject deletes an object as the cluster.
 func (s *Server) DeleteObject(ctx context.Context, key state.Key) error {
-	_, err := s.Store.Change(ctx, store.Cluster("skein volume mirror"), store.Options{}, store.Change{Key: key, Delete: &store.DeleteOptions{}})
+	_, err := s.Store.Change(ctx, store.Cluster(writerName), store.Options{}, store.Change{Key: key, Delete: &store.DeleteOptions{}})
 	return err
 }
 

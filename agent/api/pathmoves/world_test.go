@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"io"
 	"maps"
-	"math"
 	"os"
 	"path/filepath"
 	"slices"
@@ -34,7 +33,9 @@ import (
 	logv1 "github.com/skein-dev/skein/proto/log/v1"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 	"github.com/skein-dev/skein/proto/skein/v1/skeinv1connect"
-	"github.com/skein-dev/skein/runtime/volume/archive" //nolint:depguard // the fake disk reads and writes real archives
+	"github.com/skein-dev/skein/runtime/volume"             //nolint:depguard // the fake disk copies real files
+	"github.com/skein-dev/skein/runtime/volume/archive"     //nolint:depguard // and reads real archives
+	"github.com/skein-dev/skein/runtime/volume/replication" //nolint:depguard // see above
 )
 
 // A world has the project shop in place on n1. Its directory has ./data/order and ./app.conf.
@@ -58,14 +59,14 @@ func newWorld(t *testing.T) *world {
 	w.write("app.conf", "setting")
 
 	w.disk = &disk{world: w, dirs: map[string]string{}}
-	w.Backend.Cfg.Backups = w.disk
+	w.Server.PathMoves.Disk = w.disk
 	w.Server.PathMoves.Volumes = w.disk
 	w.Server.PathMoves.Local = w.Consensus.Store
 	w.Server.PathMoves.DataDir = root + "/skein"
 	w.Server.PathMoves.Vanished = func(string) string { return "" }
 	w.Server.PathMoves.Activity = func(namespace string) (pathmoves.Activity, bool) { return w.moves.Load().Activity(namespace) }
 
-	w.MustApply(w.placement("shop", "data", "data/in", "app.conf:ro") + "\n---\n" + w.deployment("shop", "web", "data", "data/in", "app.conf:ro"))
+	w.MustApply(w.placement("shop", "data", "data/in", "app.conf") + "\n---\n" + w.deployment("shop", "web", "data", "data/in", "app.conf"))
 	w.startLeader()
 	t.Cleanup(func() { w.stopLeader() })
 	return w
@@ -261,9 +262,12 @@ func (w *world) wantMounts(want ...string) {
 	var got []string
 	spec := d.Spec.Template.Spec
 	for i, v := range spec.Volumes {
-		if v.HostPath != nil {
+		switch {
+		case v.HostPath != nil:
 			got = append(got, "."+strings.TrimPrefix(v.HostPath.Path, w.dir))
-		} else {
+		case v.Secret != nil:
+			got = append(got, "secret/"+v.Secret.SecretName+":"+spec.Containers[0].VolumeMounts[i].SubPath)
+		default:
 			got = append(got, v.PersistentVolumeClaim.ClaimName+":"+spec.Containers[0].VolumeMounts[i].SubPath)
 		}
 	}
@@ -275,15 +279,16 @@ func (w *world) wantMounts(want ...string) {
 
 // A disk keeps volumes in directories.
 type disk struct {
-	backend.Backups
 	backend.VolumeCopies
 	world *world
 
 	mu     sync.Mutex
 	dirs   map[string]string // by claim
 	onFill func(context.Context) error
-	used   atomic.Int64 // by each volume
-	rotten atomic.Bool  // each volume has a damaged file
+	// onCatchUp gets the copy while the services run. It must be set before a move.
+	onCatchUp func(ctx context.Context, dir string) error
+	used      atomic.Int64 // by each volume
+	rotten    atomic.Bool  // each volume has a damaged file
 }
 
 func (d *disk) dir(claim string) string {
@@ -298,20 +303,27 @@ func (d *disk) setOnFill(f func(context.Context) error) {
 	d.onFill = f
 }
 
-func (d *disk) Fill(ctx context.Context, start *skeinv1.FillVolumeStart, archives []io.Reader) (*skeinv1.FilledVolume, error) {
+func (d *disk) FillFrom(ctx context.Context, id string, _ int64, source volume.Source) (volume.Filled, error) {
 	dir := d.world.t.TempDir()
-	if _, err := archive.Unpack(ctx, dir, math.MaxInt64, archives...); err != nil {
-		return nil, err
+	c := replication.NewCopy(source.Dir, dir)
+	err := source.Await(func() error {
+		if err := c.CatchUp(ctx); err != nil || d.onCatchUp == nil {
+			return err
+		}
+		return d.onCatchUp(ctx, dir)
+	})
+	if err == nil {
+		err = c.Finish(ctx)
 	}
 
 	d.mu.Lock()
-	d.dirs[start.GetVolume()] = dir
+	d.dirs[id] = dir
 	onFill := d.onFill
 	d.mu.Unlock()
-	if onFill != nil {
-		return nil, onFill(ctx)
+	if err == nil && onFill != nil {
+		err = onFill(ctx)
 	}
-	return &skeinv1.FilledVolume{}, nil
+	return volume.Filled{}, err
 }
 
 func (d *disk) FillClaim(ctx context.Context, f volumes.Filling) ([]string, error) {

@@ -25,10 +25,7 @@ func (l *loss) mirrorCommand(c *casualty) (command string, inPlace bool) {
 	}
 
 	template, _ := object.PodTemplateOf(pod)
-	paths := slices.DeleteFunc(placement.Paths(template), func(path string) bool {
-		_, converted := project.Status.VolumeOf(path)
-		return converted
-	})
+	paths := slices.DeleteFunc(placement.Paths(template), func(path string) bool { return !project.Status.IsOnNode(path) })
 	if len(paths) == 0 {
 		return "", false
 	}

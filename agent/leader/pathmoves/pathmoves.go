@@ -48,11 +48,19 @@ type Step struct {
 	Volume inplace.Volume
 }
 
+// Progress describes the copy of a path.
+type Progress struct {
+	Read, Total int64 // bytes, in the present pass
+	CaughtUp    bool  // little is left to copy
+}
+
 // API reaches the files on the nodes and the write path. The server in agent/api/pathmoves implements it.
 type API interface {
-	// CopyIn creates the claim that manifest describes from the files of a path. nodeFailed means
-	// that the node itself has reported that it cannot copy them.
-	CopyIn(ctx context.Context, step Step, manifest []byte, progress func(read, total int64)) (notes []string, nodeFailed bool, err error)
+	// CopyIn creates the claim that manifest describes from the files of a path. It returns only in the
+	// phase Copying, or with an error. nodeFailed means that the node itself has reported that error.
+	CopyIn(ctx context.Context, step Step, manifest []byte, progress func(Progress)) (notes []string, nodeFailed bool, err error)
+	// Upload stores the files of a path in a Secret.
+	Upload(ctx context.Context, project *placement.ProjectPlacement, u inplace.Upload) error
 	// CopyBack copies the files of a claim to a directory beside their path.
 	CopyBack(ctx context.Context, step Step, progress func(read, total int64)) error
 	// Settle puts a copy in its place, or undoes the steps of a canceled move.

@@ -52,7 +52,7 @@ func (c *Controller) errorText(ctx context.Context, err error) string {
 	return c.cfg.API.ErrorText(ctx, err)
 }
 
-// A run is one attempt at the present phase of a move.
+// A run is one attempt to continue a move from its present phase.
 type run struct {
 	*Controller
 	project *placement.ProjectPlacement
@@ -92,13 +92,17 @@ func (r *run) claimKey(name string) state.Key {
 }
 
 func (r *run) step(ctx context.Context) error {
-	if _, exists := r.node(); !exists && len(r.move.Held()) > 0 {
+	if _, exists := r.node(); !exists && r.move.Phase != inplace.Finishing {
 		return r.abandon(ctx)
 	}
 
 	switch r.move.Phase {
-	case inplace.Copying:
-		err := r.copyAll(ctx)
+	case inplace.Syncing, inplace.Stopping, inplace.Copying:
+		copyAll := r.copyIn
+		if r.move.Back {
+			copyAll = r.copyAllBack
+		}
+		err := copyAll(ctx)
 		if err == nil || r.mayPass(ctx, err) {
 			return err
 		}
@@ -172,29 +176,25 @@ func (r *run) tryAdvance(ctx context.Context, next inplace.Phase, also func(*pla
 	if err != nil {
 		return err
 	}
-	_, err = r.cfg.Consensus.Commit(ctx, &logv1.Txn{Ops: append(ops, put)})
-	return err
-}
-
-func (r *run) copyAll(ctx context.Context) error {
-	if err := r.stopPods(ctx); err != nil {
+	if _, err := r.cfg.Consensus.Commit(ctx, &logv1.Txn{Ops: append(ops, put)}); err != nil {
 		return err
 	}
 
-	copyOne := r.copyIn
-	if r.move.Back {
-		copyOne = r.copyBack
+	r.move = move
+	r.notes = nil
+	return nil
+}
+
+func (r *run) copyAllBack(ctx context.Context) error {
+	if err := r.stopPods(ctx); err != nil {
+		return err
 	}
 	for _, v := range r.move.Volumes {
-		if err := copyOne(ctx, v); err != nil {
+		if err := r.copyBack(ctx, v); err != nil {
 			return err
 		}
 	}
-
-	if r.move.Back {
-		return r.advance(ctx, inplace.Placing, nil)
-	}
-	return r.advance(ctx, inplace.Finishing, r.switchWorkloads)
+	return r.advance(ctx, inplace.Placing, nil)
 }
 
 // stopPods deletes the Pods that use the data, and waits for them. Their replacements cannot mount it: a node
@@ -257,22 +257,6 @@ func (r *run) deletePods(ctx context.Context, match func(*corev1.Pod) bool) ([]*
 		}
 	}
 	return pods, nil
-}
-
-// copyIn creates the claim of a path. If an earlier attempt has done so, it copies the files again, which
-// cannot have changed.
-func (r *run) copyIn(ctx context.Context, v inplace.Volume) error {
-	summary := "copying " + v.Path
-	r.report(summary, "")
-
-	manifest, err := object.MirroredClaimManifest(newClaim(r.project.Namespace, v))
-	if err != nil {
-		return err
-	}
-	notes, nodeFailed, err := r.cfg.API.CopyIn(ctx, r.stepOf(v), manifest, func(read, total int64) { r.reportCopy(summary, read, total) })
-	r.notes = append(r.notes, notes...)
-	r.nodeFailed = nodeFailed
-	return err
 }
 
 // newClaim returns the claim for a path. Where a node enforces its size, the data may double.
@@ -402,7 +386,7 @@ func (r *run) cancel(ctx context.Context) error {
 	case err != nil:
 		return err
 	case !r.move.Back:
-		if err := r.deleteClaims(ctx); err != nil {
+		if err := r.deleteCopies(ctx); err != nil {
 			return err
 		}
 	}
@@ -423,7 +407,13 @@ func (r *run) abandon(ctx context.Context) error {
 	})
 }
 
-func (r *run) deleteClaims(ctx context.Context) error {
+// deleteCopies deletes the claims and the Secrets of the move's paths.
+func (r *run) deleteCopies(ctx context.Context) error {
+	for _, u := range r.move.Uploads {
+		if err := r.cfg.API.DeleteObject(ctx, state.Key{Kind: object.KindSecret, Namespace: r.project.Namespace, Name: u.Secret}); err != nil {
+			return err
+		}
+	}
 	for _, v := range r.move.Volumes {
 		if err := r.cfg.API.DeleteObject(ctx, r.claimKey(v.Claim)); err != nil {
 			return err
@@ -435,11 +425,14 @@ func (r *run) deleteClaims(ctx context.Context) error {
 // finish replaces the Pods that wait for the old place, and prepares the other claims of their services.
 func (r *run) finish(ctx context.Context) error {
 	r.report("starting the services", "")
-	if _, err := r.deletePods(ctx, func(pod *corev1.Pod) bool { return !r.project.Matches(templateOf(pod)) }); err != nil {
+	waits := func(pod *corev1.Pod) bool { // a rollout replaces the Pods that mount only uploads
+		return placement.UsesAny(&pod.Spec, r.move.Volumes) && !r.project.Matches(templateOf(pod))
+	}
+	if _, err := r.deletePods(ctx, waits); err != nil {
 		return err
 	}
 	if r.move.Back {
-		if err := r.deleteClaims(ctx); err != nil {
+		if err := r.deleteCopies(ctx); err != nil {
 			return err
 		}
 	}

@@ -51,7 +51,7 @@ func Kind() *kind.Kind {
 		Status: func(next, old *ProjectPlacement) { next.Status = old.Status },
 		// A backup that was taken during a move has the workloads from before or after it.
 		RestoreStatus: func(next, saved *ProjectPlacement) {
-			next.Status = inplace.Status{Volumes: saved.Status.Volumes, Returned: saved.Status.Returned}
+			next.Status = inplace.Status{Volumes: saved.Status.Volumes, Uploads: saved.Status.Uploads, Returned: saved.Status.Returned}
 		},
 	})
 }
@@ -139,6 +139,11 @@ func immutable(next, old *ProjectPlacement, p *schema.Problems) {
 	}
 
 	// The next apply would derive another path for the mount, and find no claim for it.
+	for _, u := range old.Status.Uploads {
+		if next.Spec.Directory != old.Spec.Directory && inplace.Within(u.Path, old.Spec.Directory) {
+			p.Add("spec.directory", "cannot be changed while the files of %s are in secret/%s", u.Path, u.Secret)
+		}
+	}
 	for _, v := range old.Status.Volumes {
 		rebased := func(from, to string) bool { return from != "" && from != to && inplace.Within(v.Path, from) }
 		isOwn := inplace.Within(v.Path, old.Spec.Directory)
@@ -153,7 +158,7 @@ func immutable(next, old *ProjectPlacement, p *schema.Problems) {
 
 func health(p *ProjectPlacement, _ func() []*corev1.Pod) kind.Health {
 	var out kind.Health
-	if move := p.Status.Move; len(move.Held()) > 0 {
+	if move := p.Status.Move; len(move.Stopped()) > 0 {
 		out.Notes = append(out.Notes, "project "+p.Namespace+": the services that use the data are stopped for "+move.Describe())
 	}
 	return out
@@ -167,10 +172,12 @@ func (p *ProjectPlacement) DeepCopyObject() runtime.Object {
 	out.Spec.InitialVolumes = slices.Clone(p.Spec.InitialVolumes)
 	out.Spec.SharedVolumes = slices.Clone(p.Spec.SharedVolumes)
 	out.Status.Volumes = slices.Clone(p.Status.Volumes)
+	out.Status.Uploads = slices.Clone(p.Status.Uploads)
 	out.Status.Returned = slices.Clone(p.Status.Returned)
 	if p.Status.Move != nil {
 		move := *p.Status.Move
 		move.Volumes = slices.Clone(move.Volumes)
+		move.Uploads = slices.Clone(move.Uploads)
 		move.Claims = slices.Clone(move.Claims)
 		move.Notes = slices.Clone(move.Notes)
 		out.Status.Move = &move

@@ -62,6 +62,14 @@ func (p *ProjectPlacement) applied(t kind.PodTemplate) *corev1.PodSpec {
 			continue
 		}
 
+		if u, uploaded := p.Status.UploadOf(path); uploaded {
+			if v.Secret == nil { // a template may name a later version of the Secret
+				v.VolumeSource = corev1.VolumeSource{Secret: &corev1.SecretVolumeSource{SecretName: u.Secret, DefaultMode: new(corev1.SecretVolumeSourceDefaultMode)}}
+			}
+			setSubPath(spec, v.Name, u.SubPath())
+			continue
+		}
+
 		inPlace = true
 		if v.HostPath == nil || v.HostPath.Path != path {
 			v.VolumeSource = corev1.VolumeSource{HostPath: &corev1.HostPathVolumeSource{Path: path, Type: new(corev1.HostPathUnset)}}
@@ -195,7 +203,7 @@ func (p *ProjectPlacement) Recoverable(claim, source string) (v inplace.Volume, 
 		return inplace.Volume{}, false
 	}
 
-	wasConverted := inplace.Overlaps(p.Status.Volumes, v.Path) || slices.Contains(p.Status.Returned, v.Path)
+	wasConverted := inplace.Overlaps(p.Status.Volumes, v.Path) || !p.Status.IsOnNode(v.Path) || slices.Contains(p.Status.Returned, v.Path)
 	return v, !wasConverted
 }
 

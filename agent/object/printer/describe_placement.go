@@ -17,6 +17,10 @@ func (d *description) projectPlacement(p *placement.ProjectPlacement) {
 }
 
 func placeOf(p *placement.ProjectPlacement, entry inplace.Path) string {
+	if u, uploaded := p.Status.UploadOf(entry.Path); uploaded {
+		return "uploaded to secret/" + u.Secret
+	}
+
 	switch v, converted := p.Status.VolumeOf(entry.Path); {
 	case converted:
 		return "in persistentvolumeclaim/" + v.Claim

@@ -12,13 +12,13 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
-	"strconv"
 	"syscall"
 	"time"
 
 	"github.com/moby/sys/mountinfo"
 	"golang.org/x/sys/unix"
 
+	"github.com/skein-dev/skein/internal/project/inplace"
 	"github.com/skein-dev/skein/internal/storage/atomicfile"
 	"github.com/skein-dev/skein/runtime/volume"
 	"github.com/skein-dev/skein/runtime/volume/archive"
@@ -31,10 +31,8 @@ func Resolve(path string, untrusted []string) (string, error) {
 
 // Contents summarizes a file or a directory tree.
 type Contents struct {
-	File    bool
-	Entries int64
-	Bytes   int64 // disk space
-	changed int64 // the newest ctime, in Unix nanoseconds
+	File  bool
+	Bytes int64 // disk space
 }
 
 // Inspect returns the contents of a path, or why it cannot be renamed and copied.
@@ -102,14 +100,12 @@ func scan(ctx context.Context, path string) (c Contents, _ error) {
 
 		st := info.Sys().(*syscall.Stat_t)
 		c.File = name == path && !entry.IsDir()
-		c.Entries++
 		if !counted[st.Ino] {
 			c.Bytes += st.Blocks * 512
 		}
 		if st.Nlink > 1 && !entry.IsDir() {
 			counted[st.Ino] = true
 		}
-		c.changed = max(c.changed, st.Ctim.Nano())
 		return ctx.Err()
 	})
 	return c, err
@@ -118,13 +114,13 @@ func scan(ctx context.Context, path string) (c Contents, _ error) {
 // A Move is the move of one path, in either direction.
 type Move struct {
 	Path string
-	// Aside is the new name, in the same directory, of the file or directory that is at Path.
+	// Aside is the new name of the file or directory that is at Path. See inplace.AsideName.
 	Aside string
 	// FileName is the name in the volume if Path is a file, and otherwise empty.
 	FileName string
 }
 
-// workDir returns a directory beside the path that only root can enter.
+// workDir returns a directory beside Aside that only root can enter.
 func (m Move) workDir() string {
 	return filepath.Join(filepath.Dir(m.Aside), "."+filepath.Base(m.Aside)+".tmp")
 }
@@ -136,73 +132,18 @@ func (m Move) resetWorkDir() error {
 	if err := os.RemoveAll(m.workDir()); err != nil {
 		return err
 	}
+	if err := createHolder(m.Aside); err != nil {
+		return err
+	}
 	if err := os.Mkdir(m.workDir(), 0o700); err != nil {
 		return err
 	}
 	return os.Mkdir(m.dataDir(), 0o755)
 }
 
-// Export renames the path, and writes its files to w as the archive of a volume. It fails if a process
-// uses them, or changes them meanwhile.
-func (m Move) Export(ctx context.Context, w io.Writer, now time.Time) (err error) {
-	if err := m.setAside(); err != nil {
-		return err
-	}
-
-	dir := m.Aside
-	if m.FileName != "" {
-		dir = m.dataDir()
-		defer func() { err = errors.Join(err, os.RemoveAll(m.workDir())) }()
-		if err := m.linkFile(); err != nil {
-			return err
-		}
-	}
-
-	before, err := scan(ctx, m.Aside)
-	if err != nil {
-		return err
-	}
-	if before.File != (m.FileName != "") {
-		return fmt.Errorf("%s was replaced", m.Path)
-	}
-	if _, err := archive.Pack(ctx, w, dir, archive.About{Moment: now}); err != nil {
-		return err
-	}
-
-	if err := CheckUnused(m.Aside, m.Path); err != nil {
-		return err
-	}
-	after, err := scan(ctx, m.Aside)
-	if err == nil && after != before {
-		err = fmt.Errorf("a process changed %s while it was copied", m.Path)
-	}
-	return err
-}
-
-func (m Move) setAside() error {
-	if exists(m.Aside) {
-		return nil
-	}
-	if err := CheckUnused(m.Path, m.Path); err != nil {
-		return err
-	}
-	return rename(m.Path, m.Aside)
-}
-
-// linkFile gives the file a directory of its own.
-func (m Move) linkFile() error {
-	if err := m.resetWorkDir(); err != nil {
-		return err
-	}
-	if err := os.Chmod(m.dataDir(), 0o755); err != nil { // whatever the umask is
-		return err
-	}
-	return os.Link(m.Aside, filepath.Join(m.dataDir(), m.FileName))
-}
-
 // CancelExport gives the original its name again. It returns the new name of what has taken its place, or "".
 func (m Move) CancelExport() (displaced string, _ error) {
-	if err := os.RemoveAll(m.workDir()); err != nil {
+	if err := m.CancelStage(); err != nil {
 		return "", err
 	}
 	switch {
@@ -213,11 +154,14 @@ func (m Move) CancelExport() (displaced string, _ error) {
 		return "", fmt.Errorf("neither %s nor %s exists; mount their disk, or put the data back", m.Path, m.Aside)
 	}
 
-	displaced, err := displace(m.Path, m.Path+".replaced-"+strconv.FormatInt(time.Now().Unix(), 10))
+	displaced, err := displace(m.Path, inplace.AsideName(m.Path, true, time.Now()))
 	if err != nil {
 		return "", err
 	}
-	return displaced, rename(m.Aside, m.Path)
+	if err := rename(m.Aside, m.Path); err != nil {
+		return "", err
+	}
+	return displaced, removeEmptyHolder(m.Aside)
 }
 
 // Stage unpacks the archive of a volume beside the path.
@@ -270,7 +214,77 @@ func (m Move) Place() (displaced string, _ error) {
 }
 
 // CancelStage removes the result of Stage.
-func (m Move) CancelStage() error { return os.RemoveAll(m.workDir()) }
+func (m Move) CancelStage() error {
+	if err := os.RemoveAll(m.workDir()); err != nil {
+		return err
+	}
+	return removeEmptyHolder(m.Aside)
+}
+
+// createHolder creates the holder of an Aside, if it has one. It belongs to the owner of its parent.
+func createHolder(aside string) error {
+	holder := inplace.HolderOf(aside)
+	if holder == "" {
+		return nil
+	}
+	parent, err := os.OpenRoot(filepath.Dir(holder)) // the owner cannot redirect the writes with a link
+	if err != nil {
+		return err
+	}
+	defer parent.Close()
+	info, err := parent.Stat(".")
+	if err != nil {
+		return err
+	}
+
+	name := filepath.Base(holder)
+	if err := parent.Mkdir(name, 0o755); err != nil && !errors.Is(err, fs.ErrExist) {
+		return err
+	}
+	ignore := filepath.Join(name, inplace.IgnoreFile)
+	if err := parent.RemoveAll(ignore); err != nil {
+		return err
+	}
+	file, err := parent.OpenFile(ignore, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o644)
+	if err != nil {
+		return err
+	}
+	defer file.Close()
+
+	owner := info.Sys().(*syscall.Stat_t)
+	_ = parent.Lchown(name, int(owner.Uid), int(owner.Gid)) // not every file system has owners
+	_ = file.Chown(int(owner.Uid), int(owner.Gid))
+	if _, err := file.WriteString("*\n"); err != nil {
+		return err
+	}
+	return errors.Join(file.Sync(), atomicfile.SyncDir(filepath.Dir(holder)))
+}
+
+// removeEmptyHolder removes the holder of an Aside if it has none of the user's files.
+func removeEmptyHolder(aside string) error {
+	holder := inplace.HolderOf(aside)
+	if holder == "" || exists(aside) {
+		return nil
+	}
+	if info, err := os.Lstat(holder); err != nil || !info.IsDir() {
+		return nil //nolint:nilerr // there is no holder
+	}
+
+	if err := os.RemoveAll(filepath.Join(holder, inplace.IgnoreFile)); err != nil {
+		return err
+	}
+	if err := unix.Rmdir(holder); err != nil && !errors.Is(err, unix.ENOTEMPTY) {
+		return &fs.PathError{Op: "rmdir", Path: holder, Err: err}
+	}
+	return nil
+}
+
+func renameAside(path, aside string) error {
+	if err := createHolder(aside); err != nil {
+		return err
+	}
+	return rename(path, aside)
+}
 
 // displace renames path if it exists, and returns its new name. It removes an empty directory, which Docker
 // creates for a missing bind mount.
@@ -278,7 +292,7 @@ func displace(path, to string) (string, error) {
 	if !exists(path) || unix.Rmdir(path) == nil {
 		return "", nil
 	}
-	return to, rename(path, to)
+	return to, renameAside(path, to)
 }
 
 // rename renames durably, and replaces nothing. Not every file system supports RENAME_NOREPLACE.
@@ -289,7 +303,7 @@ func rename(from, to string) error {
 	if err := os.Rename(from, to); err != nil {
 		return err
 	}
-	return atomicfile.SyncDir(filepath.Dir(to))
+	return errors.Join(atomicfile.SyncDir(filepath.Dir(to)), atomicfile.SyncDir(filepath.Dir(from)))
 }
 
 // exists reports false only if the path is certainly missing.

@@ -3,7 +3,6 @@ package hostmove
 import (
 	"bytes"
 	"errors"
-	"io"
 	"os"
 	"path/filepath"
 	"slices"
@@ -11,6 +10,9 @@ import (
 	"time"
 
 	"github.com/moby/sys/mountinfo"
+
+	"github.com/skein-dev/skein/internal/project/inplace"
+	"github.com/skein-dev/skein/runtime/volume/archive"
 )
 
 func check(t *testing.T, errs ...error) {
@@ -24,7 +26,7 @@ func check(t *testing.T, errs ...error) {
 func newMove(t *testing.T, text string) Move {
 	t.Helper()
 	dir, err := filepath.EvalSymlinks(t.TempDir())
-	m := Move{Path: dir + "/data", Aside: dir + "/data.aside"}
+	m := Move{Path: dir + "/data", Aside: inplace.AsideName(dir+"/data", false, time.Now())}
 	check(t, err, os.Mkdir(m.Path, 0o755), os.WriteFile(m.Path+"/order", []byte(text), 0o644))
 	return m
 }
@@ -38,7 +40,7 @@ func wantOrder(t *testing.T, dir, want string) {
 
 func TestCancelWaitsForTheDisk(t *testing.T) {
 	m := newMove(t, "first")
-	check(t, m.Export(t.Context(), io.Discard, time.Now()))
+	check(t, m.setAside())
 	disk := filepath.Dir(m.Path)
 	unmounted := t.TempDir() + "/disk"
 	check(t, os.Rename(disk, unmounted))
@@ -56,12 +58,13 @@ func TestCancelWaitsForTheDisk(t *testing.T) {
 }
 
 func TestPlaceContinuesAfterAPowerCut(t *testing.T) {
-	var archive bytes.Buffer
-	check(t, newMove(t, "new").Export(t.Context(), &archive, time.Now()))
+	var packed bytes.Buffer
+	_, err := archive.Pack(t.Context(), &packed, newMove(t, "new").Path, archive.About{})
+	check(t, err)
 
 	for done := range 4 {
 		m := newMove(t, "old")
-		check(t, m.Stage(t.Context(), bytes.NewReader(archive.Bytes())))
+		check(t, m.Stage(t.Context(), bytes.NewReader(packed.Bytes())))
 		steps := []func() error{
 			func() error { return os.Rename(m.Path, m.Aside) },
 			func() error { return os.Rename(m.staged(), m.Path) },

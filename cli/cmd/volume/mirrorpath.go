@@ -155,7 +155,17 @@ func describePlan(namespace string, plan *skeinv1.PathMovePlan, back bool) strin
 	fmt.Fprintf(&text, "Project %s:\n", namespace)
 	var total int64
 	measured := true
+	copies := false
 	for _, p := range plan.GetPaths() {
+		switch {
+		case p.GetSecret() != "" && back:
+			fmt.Fprintf(&text, "  Mount %s from the node again, without the edits that were applied from other computers.\n", p.GetPath())
+			continue
+		case p.GetSecret() != "":
+			fmt.Fprintf(&text, "  Upload %s to secret/%s. It stays where it is, and an edit then needs \"skein apply\".\n", p.GetPath(), p.GetSecret())
+			continue
+		}
+
 		from := p.GetPath()
 		to := "persistentvolumeclaim/" + p.GetClaim()
 		size := bytesize.BinaryWithUnit(p.GetBytes())
@@ -167,21 +177,28 @@ func describePlan(namespace string, plan *skeinv1.PathMovePlan, back bool) strin
 			measured = false
 		}
 		total += p.GetBytes()
+		copies = true
 		fmt.Fprintf(&text, "  Copy %s (%s) to %s.\n", from, size, to)
 	}
 
-	amount := "the whole copy"
-	if measured {
-		amount += " of " + bytesize.BinaryWithUnit(total)
-	}
-	if services := plan.GetServices(); len(services) > 0 {
-		fmt.Fprintf(&text, "  These services stay stopped for %s: %s.\n", amount, strings.Join(services, ", "))
+	switch services := strings.Join(plan.GetServices(), ", "); {
+	case services == "":
+	case !copies:
+		fmt.Fprintf(&text, "  These services restart: %s.\n", services)
+	case !back:
+		fmt.Fprintf(&text, "  These services run during the copy, and stop for its last changes: %s.\n", services)
+	case measured:
+		fmt.Fprintf(&text, "  These services stay stopped for the whole copy of %s: %s.\n", bytesize.BinaryWithUnit(total), services)
+	default:
+		fmt.Fprintf(&text, "  These services stay stopped for the whole copy: %s.\n", services)
 	}
 
-	if back {
+	switch {
+	case !copies:
+	case back:
 		text.WriteString("  Each claim is then deleted, so skein's backups and failover of its data end.\n")
-	} else {
-		text.WriteString("  Each path is renamed, so your own backups of it end.\n")
+	default:
+		text.WriteString("  Each copied path is renamed, so your own backups of it end.\n")
 		text.WriteString("  If a service writes to one, an undo can no longer return the data of earlier releases.\n")
 	}
 	for _, note := range plan.GetNotes() {
@@ -320,8 +337,18 @@ func (m *pathMover) printResult(p *inplace.Placement, complete bool) {
 		}
 	}
 
+	for _, u := range move.Uploads {
+		switch {
+		case move.Error != "":
+		case move.Back:
+			fmt.Fprintln(m.Text(), textutil.Sanitize(u.Path+" is in place on "+p.Spec.Node))
+		default:
+			fmt.Fprintln(m.Text(), textutil.Sanitize(u.Path+" is uploaded to secret/"+u.Secret+" by each apply"))
+		}
+	}
+
 	switch {
-	case move.Back && len(move.Volumes) == 0:
+	case move.Back && len(move.Paths()) == 0:
 		fmt.Fprintln(m.Text(), "the data is already in place")
 	case !move.Back && complete:
 		for _, claim := range move.Claims {

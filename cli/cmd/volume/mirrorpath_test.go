@@ -60,8 +60,8 @@ func TestPlanStatesTheOutageAndTheSize(t *testing.T) {
 		false: `Project shop:
   Copy /srv/shop/pgdata (3Gi) to persistentvolumeclaim/dir-pgdata.
   Copy /srv/shop/empty (0B) to persistentvolumeclaim/dir-empty.
-  These services stay stopped for the whole copy of 3Gi: db, web.
-  Each path is renamed, so your own backups of it end.
+  These services run during the copy, and stop for its last changes: db, web.
+  Each copied path is renamed, so your own backups of it end.
   If a service writes to one, an undo can no longer return the data of earlier releases.
 `,
 		true: `Project shop:

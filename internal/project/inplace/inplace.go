@@ -9,7 +9,6 @@ import (
 	"fmt"
 	"slices"
 	"strings"
-	"time"
 )
 
 const (
@@ -44,7 +43,7 @@ type Spec struct {
 
 // A SharedVolume is a named volume that the project mounts from a host path.
 type SharedVolume struct {
-	Name string `json:"name"` // the key in the Compose file
+	Name string `json:"name"` // its compose.Claim.Source
 	Path string `json:"path"`
 }
 
@@ -119,6 +118,8 @@ func (s *Spec) Add(want Path) {
 type Status struct {
 	// Volumes lists the paths whose data is in claims. None is below another.
 	Volumes []Volume `json:"volumes,omitempty"`
+	// Uploads lists the paths whose files are in Secrets. None is within one of Volumes.
+	Uploads []Upload `json:"uploads,omitempty"`
 	// Returned lists the paths whose data has come back from a claim. The project's users may have
 	// written to it there, so a symbolic link in it is not trusted even if the path is read-only.
 	Returned []string `json:"returned,omitempty"`
@@ -138,21 +139,6 @@ type Volume struct {
 	Bytes int64 `json:"bytes,omitempty"`
 }
 
-// MovedMark follows the name of a path that a move into a claim has renamed.
-const MovedMark = ".moved-to-skein"
-
-// AsideName returns the Aside of a move that begins now. realPath has no symbolic links.
-func AsideName(realPath string, back bool, now time.Time) string {
-	mark := MovedMark
-	if back {
-		mark = ".replaced"
-	}
-	return realPath + mark + now.UTC().Format("-20060102-150405")
-}
-
-// OriginalOf returns the path from which AsideName has derived a name.
-func OriginalOf(aside string) string { return aside[:max(0, strings.LastIndexByte(aside, '.'))] }
-
 // SubPath returns the location in the claim of a path within v.Path. It is empty for the whole claim.
 func (v Volume) SubPath(path string) string {
 	if v.File {
@@ -168,8 +154,16 @@ func (s *Status) Record(move *Move) {
 		switch {
 		case !move.Back:
 			s.Volumes = append(s.Volumes, v)
+			s.Uploads = slices.DeleteFunc(s.Uploads, func(u Upload) bool { return Within(u.Path, v.Path) })
 		case !slices.Contains(s.Returned, v.Path):
 			s.Returned = append(s.Returned, v.Path)
+		}
+	}
+
+	for _, u := range move.Uploads {
+		s.Uploads = slices.DeleteFunc(s.Uploads, func(other Upload) bool { return other.Path == u.Path })
+		if !move.Back {
+			s.Uploads = append(s.Uploads, u)
 		}
 	}
 }
@@ -217,6 +211,7 @@ type Move struct {
 	Back    bool     `json:"back,omitempty"`
 	Phase   Phase    `json:"phase"`
 	Volumes []Volume `json:"volumes,omitempty"`
+	Uploads []Upload `json:"uploads,omitempty"`
 	// Claims lists the claims that must be mirrored or, after a move back, must be on the node.
 	Claims []string `json:"claims,omitempty"`
 	// Error is why the move was canceled.
@@ -230,7 +225,12 @@ type Phase string
 
 // The phases of a Move.
 const (
-	// Copying stops the Pods and copies the data. A failure leads to Canceling.
+	// Syncing copies the files of a move into claims while the Pods run. A failure of this phase or of the
+	// next two leads to Canceling.
+	Syncing Phase = "Syncing"
+	// Stopping stops the Pods after Syncing.
+	Stopping Phase = "Stopping"
+	// Copying copies what is left. A move back begins here, and stops the Pods first.
 	Copying Phase = "Copying"
 	// Placing renames the copies of a move back to their paths.
 	Placing Phase = "Placing"
@@ -244,7 +244,7 @@ const (
 // Active reports whether a move has not ended. m may be nil.
 func (m *Move) Active() bool { return m != nil && m.Phase != Ended }
 
-// Held returns the volumes whose paths and claims no container may mount. m may be nil.
+// Held returns the volumes whose data is being moved. m may be nil.
 func (m *Move) Held() []Volume {
 	if !m.Active() || m.Phase == Finishing {
 		return nil
@@ -252,10 +252,21 @@ func (m *Move) Held() []Volume {
 	return m.Volumes
 }
 
+// Stopped returns the Held volumes whose paths and claims no container may mount. m may be nil.
+func (m *Move) Stopped() []Volume {
+	if m.Active() && m.Phase == Syncing {
+		return nil
+	}
+	return m.Held()
+}
+
 // Paths returns the paths that move.
 func (m *Move) Paths() (paths []string) {
 	for _, v := range m.Volumes {
 		paths = append(paths, v.Path)
+	}
+	for _, u := range m.Uploads {
+		paths = append(paths, u.Path)
 	}
 	return paths
 }
@@ -266,7 +277,7 @@ func (m *Move) Describe() string {
 	if m.Back {
 		direction = " out of its volume"
 	}
-	if len(m.Volumes) == 0 {
+	if len(m.Paths()) == 0 {
 		return "the move of a host path" + direction
 	}
 	return "the move of " + strings.Join(m.Paths(), ", ") + direction
