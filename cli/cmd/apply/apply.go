@@ -15,6 +15,7 @@ import (
 	"github.com/skein-dev/skein/cli/internal/project"
 	"github.com/skein-dev/skein/cli/internal/project/inplaceguard"
 	"github.com/skein-dev/skein/cli/internal/project/movein"
+	"github.com/skein-dev/skein/cli/internal/project/placement"
 	"github.com/skein-dev/skein/cli/internal/projectflags"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
@@ -92,7 +93,10 @@ skein apply -f manifests/ --prune -l app=shop`,
 }
 
 func inPlaceFlag() cli.Flag {
-	return &cli.BoolFlag{Name: "in-place", Usage: "leave the bind mounts of a Compose project on the node, instead of copying them; later applies keep this"}
+	return &cli.BoolFlag{
+		Name: "in-place", DefaultText: "true for a new project on a server",
+		Usage: "leave the bind mounts of a Compose project on the node, instead of copying them; later applies keep this",
+	}
 }
 
 // unsupportedFlag returns --allow-unsupported, for commands that read manifests written for other
@@ -154,6 +158,10 @@ func applyProject(s *cmdutil.Session, c *cli.Context, cluster *client.Cluster, m
 	guard, err := inplaceguard.Check(c.Context, s, cluster, m.Project)
 	if err != nil {
 		return err
+	}
+	unasked := !c.Bool("in-place") && placement.OnServer(s)
+	if unasked && !inplaceguard.HasDocker(s) {
+		guard = inplaceguard.Guard{} // its warning would accompany every new project
 	}
 	if !request.GetDryRun() {
 		defer inplaceguard.Store(c.Context, s, cluster, guard)

@@ -33,6 +33,8 @@ func Parse(s *cmdutil.Session, c *cli.Context) *options.Options {
 		Builder:          c.String("builder"),
 		TimeoutSet:       c.IsSet("timeout"),
 		InPlace:          c.Bool("in-place"),
+		CopyFiles:        c.IsSet("in-place") && !c.Bool("in-place"),
+		MayCreate:        c.Value("in-place") != nil,
 		Prune:            c.Bool("prune"),
 		Trial:            c.Bool("trial"),
 		AllowNoSnapshot:  c.Bool("allow-no-snapshot"),

@@ -70,6 +70,13 @@ func Files(ctx context.Context, opt *options.Options, files []string, texts map[
 		input.Inspect = inspected.once
 	}
 	input.Files, input.Texts = projectFiles(composeFiles, texts)
+	if opt.MayCreate && input.InPlace == nil {
+		var err error
+		input.InPlace, err = defaultPlacement(ctx, opt, input)
+		if err != nil {
+			return nil, err
+		}
+	}
 	project, err := convertQuietly(ctx, input)
 	if err == nil && inspect != nil {
 		project, err = askAboutIPv6(ctx, opt, &input, project)

@@ -31,6 +31,12 @@ func ServiceInFile(ctx context.Context, opt *options.Options, project, service s
 	input.Inspect = inspected.once
 	input.Stored = live.StoredFunc(opt)
 	variables.UseStore(opt, &input)
+
+	var err error
+	input.InPlace, err = defaultPlacement(ctx, opt, input)
+	if err != nil {
+		return nil, err
+	}
 	m, err := convert(ctx, opt, input)
 	if err != nil || m.Project.Workload(service) == nil {
 		return nil, err

@@ -1,5 +1,5 @@
 // Package inplaceguard keeps Docker and skein from running a project on the same directories after
-// "apply --in-place". Only a command on the project's node can see its Docker engine.
+// an apply in place. Only a command on the project's node can see its Docker engine.
 package inplaceguard
 
 import (
@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"slices"
 	"time"
@@ -63,6 +64,13 @@ func Check(ctx context.Context, s *cmdutil.Session, cluster *client.Cluster, pro
 		return unchecked(project, clierr.From(err).Message), nil
 	}
 	return decide(project, record, containers)
+}
+
+// HasDocker reports whether this computer has a Docker engine, which need not be running.
+func HasDocker(s *cmdutil.Session) bool {
+	_, programErr := exec.LookPath("dockerd")
+	_, socketErr := os.Stat(s.DockerSocket)
+	return programErr == nil || socketErr == nil
 }
 
 // unchecked returns the result for a node whose Docker engine, if it has one, cannot be read.

@@ -36,6 +36,8 @@ type Options struct {
 	Scale          []string // SERVICE=N
 	Node           string
 	InPlace        bool
+	CopyFiles      bool // --in-place=false
+	MayCreate      bool // the command applies the project, or shows what that would do
 	Offline        bool // the conversion does not read the cluster
 
 	// Images.
@@ -124,6 +126,7 @@ func (o *Options) ApplyCommand(extra ...string) string {
 	c.add("--scale", o.Scale...)
 	c.add("--node", o.Node)
 	c.addIf(o.InPlace, "--in-place")
+	c.addIf(o.CopyFiles, "--in-place=false")
 	c.addIf(o.Allow, "--allow")
 	c.addIf(o.AllowUnsupported, "--allow-unsupported")
 

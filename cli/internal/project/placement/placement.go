@@ -66,7 +66,7 @@ func Request(ctx context.Context, opt *options.Options) (*compose.InPlace, error
 	}
 
 	find := func(context.Context) (string, error) {
-		if name := localNode(nodes, firstLine("/etc/machine-id"), firstLine("/proc/sys/kernel/random/boot_id")); name != "" {
+		if name := thisNode(nodes); name != "" {
 			return name, nil
 		}
 		return "", clierr.Usage("run the command on the node that has the project's directory; if a node has it under the same path, add --node NAME",
@@ -80,6 +80,11 @@ type node struct {
 	Status   struct {
 		NodeInfo struct{ MachineID, BootID string }
 	}
+}
+
+// thisNode returns the node that runs on this computer, or "".
+func thisNode(nodes []node) string {
+	return localNode(nodes, firstLine("/etc/machine-id"), firstLine("/proc/sys/kernel/random/boot_id"))
 }
 
 // localNode returns the only node that runs on the host with the given IDs, or "".
@@ -107,9 +112,14 @@ func Check(ctx context.Context, opt *options.Options, cluster *client.Cluster, p
 		return clierr.Usage("omit --node; if you have moved the project's files to "+opt.Node+", add --in-place",
 			"project %s runs in place on node %s", project.Project, spec.Node)
 	}
-	requested := opt.InPlace || opt.Compose.InPlace != nil
-	if requested || len(project.NewPaths) == 0 {
+	switch {
+	case opt.CopyFiles:
+		return clierr.Usage("omit --in-place=false; to move its files into volumes, run \""+inplace.MirrorCommand(project.Project, spec.Directory)+`"`,
+			"project %s runs in place on node %s", project.Project, spec.Node)
+	case opt.Compose.InPlace != nil, len(project.NewPaths) == 0: // a move from Docker keeps what Docker has shared
 		return nil
+	case opt.InPlace:
+		return checkNotASecondCopy(ctx, cluster, project)
 	}
 
 	allowed, err := MayWrite(ctx, cluster)
