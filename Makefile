@@ -421,8 +421,12 @@ MOVE_MB ?= 20
 IMAGE_STORE ?= overlay2
 
 # The skipped tests have similar names, but need no hosts.
+RESTIC := $(CACHE)/restic
+$(RESTIC)/bin/restic:
+	$(CONDA) $(RESTIC) restic
+
 .PHONY: lab-move
-lab-move: docker-hosts .cache/commit/1640d22f/skeind ## Move projects from a real Docker engine and back, with an interruption in each phase; RUN selects tests
+lab-move: docker-hosts $(RESTIC)/bin/restic .cache/commit/1640d22f/skeind ## Move projects from a real Docker engine and back, with an interruption in each phase; RUN selects tests
 	$(if $(filter containerd,$(IMAGE_STORE)),$(MAKE) docker-hosts-newest)
 	bash agent/lab/hosts/packages.sh bin/test-packages 1640d22f
 	TAGS=lab,hosts VERBOSE=1 JOBS=$${JOBS:-2} SKIP='^TestMove(dTag|FromDockerHost)$$' \
@@ -536,12 +540,8 @@ bench-proxies:
 		echo 'The chapter "router" needs caddy, traefik and nginx. Install them, or micromamba to get them from conda-forge.' >&2
 
 # The program that backups are compared with.
-RESTIC := $(CACHE)/restic
-$(RESTIC)/bin/restic:
-	$(CONDA) $(RESTIC) restic
-
 .PHONY: bench
-bench: test-deps build bench-proxies docker-deps $(RESTIC)/bin/restic $(KUBERNETES)/bin/kube-apiserver $(if $(BESIDE),.cache/commit/$(BESIDE)/skeind) images ## Measure skein: chapters matching RUN, N runs each, optionally BESIDE a commit; CHART names an SVG file for docker-swarm
+bench: test-deps build bench-proxies docker-deps docker-hosts $(RESTIC)/bin/restic $(KUBERNETES)/bin/kube-apiserver $(if $(BESIDE),.cache/commit/$(BESIDE)/skeind) images ## Measure skein: chapters matching RUN, N runs each, optionally BESIDE a commit; CHART names an SVG file for docker-swarm
 	@$(INSTALL) umoci redis-tools
 	@command -v psql >/dev/null || $(INSTALL) postgresql-client
 	@$(UNPACK) containerd fio skopeo

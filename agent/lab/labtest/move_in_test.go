@@ -104,7 +104,7 @@ func (s *dockerServer) checkMoveInRefusals() {
 	s.run(0, plan+" -p player -f moved && mv moved/compose.yaml player", "/srv/media")
 
 	s.sh("docker run --detach --init --name backup --network web --volume shop_uploads:/v registry.test:5000/busybox sleep 999")
-	s.run(1, plan, "Compose did not start them: backup", "the volume shop_uploads is shared with the container backup")
+	s.run(1, plan, "Compose did not start them: backup", "the container backup can write to the volume shop_uploads")
 	s.sh("docker rm --force backup")
 }
 
@@ -143,12 +143,11 @@ func TestMoveInFallsBack(t *testing.T) {
 
 	const free = "$(df --output=avail -B1 /srv | tail -1)"
 	s.sh("rm notes/flags/fail; head -c 300M /dev/urandom >/var/lib/docker/volumes/notes_uploads/_data/video")
-	s.run(1, "fallocate -l $(("+free+" - (500<<20))) ballast; "+moveInCommand, "before the disk is 90% full")
-	s.sh("rm ballast; echo $((" + free + " - (200<<20))) >notes/flags/fill")
-	s.run(4, moveInCommand, "Docker runs notes again")
-	s.sh("rm notes/flags/fill notes/flags/ballast")
-	expectUnchanged("a disk that filled up")
+	s.run(1, "fallocate -l $(("+free+" - (300<<20))) ballast; "+moveInCommand, "before the disk is 90% full")
+	expectUnchanged("a full disk")
 
+	// The disk fills up during the stop, and then has less room than the volume takes.
+	s.sh("rm ballast; echo $((" + free + " - (250<<20))) >notes/flags/fill")
 	s.run(0, moveInCommand)
 	s.expectInSkein("notes")
 	notes.verify("the last attempt")
@@ -160,7 +159,7 @@ func TestMoveInContinuesAfterInterruptions(t *testing.T) {
 	const video = "/var/lib/docker/volumes/notes_uploads/_data/video"
 	sum := s.sh("head -c 100M /dev/urandom >" + video + "; sync -f /srv; md5sum <" + video)
 	notes := s.startVisitor("notes")
-	steps := []string{"taking image", "Stopping notes", "Copying the volumes", "Starting notes", "Checking notes"}
+	steps := []string{"taking image", "Stopping notes", "Taking the volumes", "Starting notes", "Checking notes"}
 
 	finish := func(after string) {
 		t.Helper()
@@ -191,6 +190,7 @@ func TestMoveInContinuesAfterInterruptions(t *testing.T) {
 		if docker, skein := s.inDocker(), s.inSkein(); len(docker) > 0 && len(skein) > 0 {
 			t.Errorf("after a power cut at %q, Docker runs %v and skein %v", step, docker, skein)
 		}
+		s.awaitScript(`place=$(skein status | grep -o 'the data of volume uploads is in [^;]*' | head -1) && test -s "${place##* }/video"`)
 	}
 	finish("a power cut in each step")
 }
