@@ -39,6 +39,7 @@ import (
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/observe/metrics"
 	"github.com/skein-dev/skein/agent/volume/freeze"
+	"github.com/skein-dev/skein/agent/volume/hostmove"
 	"github.com/skein-dev/skein/consensus/state"
 	"github.com/skein-dev/skein/internal/project/mountopts"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
@@ -161,6 +162,7 @@ func (g *apiGroup) connectServices() {
 	g.PathMoves.Activity = g.leader.PathMoveActivity
 	g.PathMoves.DataDir = g.cfg.DataDir
 	g.PathMoves.Vanished = g.node.VanishedHostPath
+	g.PathMoves.Disk, _ = g.runtime.volumes.(hostmove.Volumes) // those of a simulated host have no files
 
 	g.ClusterBackups.Destinations.SetDataDirs(g.cfg.DataDir, filepath.Join(g.cfg.DataDir, VolumesDir))
 	g.HostRestores.Local = g.cluster.replica.Store

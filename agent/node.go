@@ -26,6 +26,8 @@ import (
 	"github.com/skein-dev/skein/agent/volume/dockervolume"
 	"github.com/skein-dev/skein/agent/volume/hostrestore"
 	"github.com/skein-dev/skein/internal/docker/dockerproject"
+	"github.com/skein-dev/skein/internal/docker/inert"
+	"github.com/skein-dev/skein/internal/storage/layerstore"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 	"github.com/skein-dev/skein/runtime/disk"
 	"github.com/skein-dev/skein/runtime/image"
@@ -114,6 +116,7 @@ func (g *nodeGroup) newPodRunner(hostInfo containerspec.Machine, archive *histor
 		FirewallStatus:  g.network.firewallStatus(),
 		Records:         filepath.Join(g.cfg.DataDir, "records"),
 		HostData:        filepath.Join(g.cfg.DataDir, "host-paths.json"),
+		Layers:          layerstore.In(g.cfg.DataDir),
 		CheckHostMount:  g.hostRestore.CheckMount,
 		Reverts:         g.reverts(),
 		LogFiles:        logfiles.New(logfiles.Config{Root: logfiles.Root, Records: logfiles.Records(g.cfg.DataDir), Logs: g.runtime.driver.Logs, Logger: g.cfg.Logger}),
@@ -139,14 +142,19 @@ var _ dockersocket.Driver = (*runc.Driver)(nil)
 
 func (g *nodeGroup) newDiscovery() *dockersocket.Server {
 	driver, _ := g.runtime.driver.(dockersocket.Driver) // a simulated host has no sockets
-	return dockersocket.New(dockersocket.Config{Node: g.cfg.Name, Address: g.cfg.Advertise.Addr(), Driver: driver, Replica: g.cluster.replica, Logger: g.cfg.Logger})
+	return dockersocket.New(dockersocket.Config{
+		Node: g.cfg.Name, Address: g.cfg.Advertise.Addr(), Driver: driver, Replica: g.cluster.replica, Logger: g.cfg.Logger,
+		Logs: func(ctx context.Context, req *skeinv1.PodLogsRequest, send func(*skeinv1.LogsResponse) error) error {
+			return g.PodLogs(ctx, req, send)
+		},
+	})
 }
 
 // newDockerGuard returns the guard of the projects that have moved from Docker. It calls the node only
 // once it runs.
 func (g *nodeGroup) newDockerGuard() *dockerguard.Guard {
 	return dockerguard.New(dockerguard.Config{
-		Node: g.cfg.Name, Replica: g.cluster.replica, Host: g.cfg.Host.Docker, Now: g.cfg.Host.Now, Logger: g.cfg.Logger,
+		Node: g.cfg.Name, Replica: g.cluster.replica, Host: g.cfg.Host.Docker, Originals: inert.In(g.cfg.DataDir), Now: g.cfg.Host.Now, Logger: g.cfg.Logger,
 		Report: func(ctx context.Context, namespace string, report *dockerproject.Status) error {
 			return g.api().DockerProjects.Report(ctx, namespace, report)
 		},

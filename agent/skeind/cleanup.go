@@ -11,6 +11,7 @@ import (
 	"github.com/skein-dev/skein/agent/cluster/bootstrap"
 	"github.com/skein-dev/skein/agent/lab"
 	"github.com/skein-dev/skein/agent/node/dockerguard"
+	"github.com/skein-dev/skein/agent/volume/dockervolume/view"
 )
 
 func cleanupCommand() *cli.Command {
@@ -64,7 +65,7 @@ skeind cleanup --keep-data --yes`,
 				return err
 			}
 			gateways := dockerguard.BootUnit{Dir: dockerguard.SystemUnitDir, DataDir: place.DataDir}
-			return errors.Join(gateways.Remove(), bootstrap.NewDataMounts(place.DataDir).Forget())
+			return errors.Join(gateways.Remove(), removeViews(view.Host{UnitDir: dockerguard.SystemUnitDir}, place.DataDir), bootstrap.NewDataMounts(place.DataDir).Forget())
 		},
 	}
 }

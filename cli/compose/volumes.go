@@ -202,8 +202,8 @@ func (p *pod) namedMount(m volumeMount) *corev1.VolumeMount {
 		return nil
 	case bindsDevice(options) && p.c.placing != nil:
 		return p.placedVolume(m, p.c.devicePath(key))
-	case p.c.placing != nil && p.c.placing.Spec.SharedPath(key) != "":
-		return p.placedVolume(m, p.c.placing.Spec.SharedPath(key))
+	case p.c.placing != nil && p.c.placing.Spec.SharedPath(p.c.volumeSource(key)) != "":
+		return p.placedVolume(m, p.c.placing.Spec.SharedPath(p.c.volumeSource(key)))
 	case bindsDevice(options):
 		p.exclusive = p.exclusive || !m.ReadOnly
 		return p.hostPath(options["device"], corev1.HostPathDirectoryOrCreate, p.c.sources.at("volumes", key), mount)
@@ -385,4 +385,12 @@ func (c *converter) recordNodePath(p *pod, at, source string) {
 		p.nodePaths = true
 		c.out.NodePaths = append(c.out.NodePaths, Note{At: at, Text: source + " is a path on a single node, but the cluster has several nodes"})
 	}
+}
+
+// VolumeSource returns the Claim.Source of a project's volume with a name in Docker.
+func VolumeSource(name, project string) string {
+	if own, ok := strings.CutPrefix(name, project+"_"); ok && own != "" {
+		return sourceVolume + own
+	}
+	return sourceNamed + name
 }

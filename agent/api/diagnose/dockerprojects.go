@@ -1,6 +1,7 @@
 package diagnose
 
 import (
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -26,6 +27,7 @@ func (dg *Diagnoser) addDockerProjects(o *Overview) error {
 		}
 		dg.addDockerMove(o, p)
 		dg.addDockerStops(o, p)
+		err = errors.Join(err, dg.addHiddenVolumes(o, p))
 	}
 
 	if len(returned) > 0 {
@@ -83,7 +85,7 @@ func (dg *Diagnoser) describeDockerMove(p *dockerproject.Project) (text string, 
 		state = "it belongs to skein"
 	case dockerproject.OwnerNone:
 	}
-	return fmt.Sprintf(`%s was interrupted, and %s; to continue, run "%s" on %s`, p.Move(), state, p.ContinueCommand(), p.Node), true
+	return fmt.Sprintf(`%s was interrupted, and %s%s; to continue, run "%s" on %s`, p.Move(), state, describePlaces(p), p.ContinueCommand(), p.Node), true
 }
 
 func (dg *Diagnoser) addDockerStops(o *Overview, p *dockerproject.Project) {

@@ -6,6 +6,7 @@ import (
 	"maps"
 	"slices"
 	"strings"
+	"time"
 
 	"k8s.io/apimachinery/pkg/util/duration"
 
@@ -34,14 +35,11 @@ func (f *Finder) missingBackups(ctx context.Context) (notes []Note, _ error) {
 	missing := map[string][]string{} // by namespace
 	for _, row := range f.store().List(object.KindPersistentVolumeClaim, "", "") {
 		key := row.Key
-		scheduled := slices.ContainsFunc(schedules, func(s *cluster.BackupSchedule) bool {
-			return s.Spec.Namespace == "" || s.Spec.Namespace == key.Namespace
-		})
-		if scheduled || !f.matters(key.Namespace) || !f.server.Allowed(ctx, authz.OnKey("get", key)) {
+		if !f.matters(key.Namespace) || !f.server.Allowed(ctx, authz.OnKey("get", key)) {
 			continue
 		}
 
-		lacks, err := f.lacksBackup(key)
+		lacks, err := lacksBackup(f.store(), schedules, key, f.server.Cfg.Now())
 		if err != nil {
 			return nil, err
 		}
@@ -58,12 +56,28 @@ func (f *Finder) missingBackups(ctx context.Context) (notes []Note, _ error) {
 	return notes, nil
 }
 
-func (f *Finder) lacksBackup(claim state.Key) (bool, error) {
-	m, err := object.BackupMemberOf(f.store(), claim.Namespace, claim.Name)
+// IsUnsaved reports whether a claim has data that neither a schedule nor a recent backup covers.
+func IsUnsaved(store *state.Store, claim state.Key, now time.Time) (bool, error) {
+	schedules, err := list[cluster.BackupSchedule](store, cluster.KindBackupSchedule)
+	if err != nil {
+		return false, err
+	}
+	return lacksBackup(store, schedules, claim, now)
+}
+
+func lacksBackup(store *state.Store, schedules []*cluster.BackupSchedule, claim state.Key, now time.Time) (bool, error) {
+	covers := func(s *cluster.BackupSchedule) bool {
+		return s.Spec.Namespace == "" || s.Spec.Namespace == claim.Namespace
+	}
+	if slices.ContainsFunc(schedules, covers) {
+		return false, nil
+	}
+
+	m, err := object.BackupMemberOf(store, claim.Namespace, claim.Name)
 	if m == nil || !m.HasData() {
 		return false, err
 	}
-	docker, err := object.DockerProjectOf(f.store(), claim.Namespace)
+	docker, err := object.DockerProjectOf(store, claim.Namespace)
 	isStale := docker != nil && docker.Phase == dockerproject.Returned
 	if isStale || err != nil {
 		return false, err
@@ -72,9 +86,9 @@ func (f *Finder) lacksBackup(claim state.Key) (bool, error) {
 		return false, nil // it is deleted with its Pod
 	}
 
-	plan, _ := object.BackupPlanOf(f.store(), claim.Namespace, claim.Name) // invalid settings create no backup
+	plan, _ := object.BackupPlanOf(store, claim.Namespace, claim.Name) // invalid settings create no backup
 	scheduled := plan != nil && plan.Schedule != nil
-	oldest := f.server.Cfg.Now().Add(-maxBackupAge)
+	oldest := now.Add(-maxBackupAge)
 	return !scheduled && m.Status.At.Before(oldest) && m.Status.ClusterAt.Before(oldest), nil
 }
 

@@ -117,7 +117,7 @@ func (s *Service) isActive(namespace string) bool {
 }
 
 // Await returns once no step runs that is based on earlier records of the namespaces, and their views are
-// those of the records. It does not wait for the views of a project that is about to start.
+// those of the records.
 func (s *Service) Await(ctx context.Context, namespaces []string) error {
 	if slices.ContainsFunc(namespaces, s.isActive) {
 		release, err := s.acquire(ctx, "")
@@ -127,13 +127,6 @@ func (s *Service) Await(ctx context.Context, namespaces []string) error {
 		release()
 	}
 
-	isAwaited := func(namespace string) bool {
-		p, _ := object.DockerProjectOf(s.cfg.Replica.Store(), namespace) // syncViews reports the error
-		return p == nil || p.Phase != dockerproject.InStarting
-	}
-	if !slices.ContainsFunc(namespaces, isAwaited) {
-		return nil
-	}
 	_, err := s.syncViews()
 	return err
 }

@@ -147,7 +147,7 @@ func (pass *viewPass) show(p *dockerproject.Project, v dockerproject.Volume) err
 
 	source := v.Shared
 	if source == "" {
-		id := directoryOfClaim(pass.assignment, p.Namespace, v.Claim)
+		id := pass.volumeOf(p, v)
 		if id == "" {
 			return fmt.Errorf("it is not a directory on node %s", pass.cfg.Node)
 		}
@@ -160,6 +160,16 @@ func (pass *viewPass) show(p *dockerproject.Project, v dockerproject.Volume) err
 	pass.shown[v.Path] = true
 	aside := asideName(v.Path, pass.cfg.Now().UTC().Format("20060102-150405"))
 	return pass.cfg.Views.Show(view.View{Cluster: pass.cfg.Cluster(), Source: source, Path: v.Path}, aside)
+}
+
+// volumeOf returns the directory volume of a claim, or "". The assignment may not have a volume yet that the
+// node has just taken, and a Pod of another project may be about to mount its view.
+func (pass *viewPass) volumeOf(p *dockerproject.Project, v dockerproject.Volume) string {
+	_, isDeleted := pass.assignment.Deleted[v.ID]
+	if p.Phase == dockerproject.InStarting && v.ID != "" && !isDeleted {
+		return v.ID
+	}
+	return directoryOfClaim(pass.assignment, p.Namespace, v.Claim)
 }
 
 // removeOthers keeps the views of an earlier cluster on this host. Its volumes outlive it, and the user's

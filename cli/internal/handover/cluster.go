@@ -35,6 +35,8 @@ type Cluster interface {
 	UpdatedService(ctx context.Context, p *dockerproject.Project) (string, error)
 	// StopPods returns the containers with data that were killed, as far as the nodes have reported them.
 	StopPods(ctx context.Context, namespace string) (killed []string, err error)
+	// Transfer performs a step on the local volumes of a project. Each call of progress has one argument set.
+	Transfer(ctx context.Context, namespace string, step dockerproject.Step, progress func(copied int64, notice string)) error
 	// ReadVolume writes a claim's files into an empty directory.
 	ReadVolume(ctx context.Context, namespace, claim, dir string, progress func(done, total int64)) error
 	// ReplaceVolume replaces a claim's files with those at the volume's path.

@@ -51,6 +51,9 @@ func (m *Move) FallBack(ctx context.Context, reason string) error {
 
 // checkContainers ends the fallback unless Docker's containers can continue with skein's data.
 func (m *Move) checkContainers(ctx context.Context) error {
+	if !m.Group[0].SkeinRan { // skein may lack some of the data
+		return nil
+	}
 	for _, find := range []func(context.Context) (string, error){m.findMissing, m.findUpdate} {
 		obstacle, err := find(ctx)
 		if err != nil {
@@ -111,7 +114,7 @@ func (m *Move) beginFallback(ctx context.Context, reason string) error {
 	switch m.phase() {
 	case dockerproject.FallbackStopping, dockerproject.FallbackStarting:
 		return m.Cluster.Record(ctx, m.Group...)
-	case dockerproject.InPreparing, dockerproject.InStopping, dockerproject.InImporting:
+	case dockerproject.InPreparing, dockerproject.InStopping:
 		next = dockerproject.FallbackStarting // no Pod has run, and the node must not stop a container that still does
 	}
 
@@ -136,6 +139,8 @@ func (m *Move) returnVolumes(ctx context.Context) error {
 	switch {
 	case ctx.Err() != nil:
 		return ctx.Err()
+	case err != nil && !m.Group[0].SkeinRan:
+		return err
 	case err != nil:
 		return m.keepInSkein(ctx, dockerproject.InStarting, "after fixing the cause", clierr.From(err).Message)
 	}
@@ -145,7 +150,13 @@ func (m *Move) returnVolumes(ctx context.Context) error {
 // keepInSkein ends a fallback before Docker has started, and lets the Pods run again.
 func (m *Move) keepInSkein(ctx context.Context, phase dockerproject.Phase, hintLead, obstacle string) error {
 	// Staged data would be outdated once a Pod runs, and the journal may need its space.
-	err := m.swap().Undo()
+	var err error
+	if m.phase().Allows(dockerproject.Take) {
+		err = m.transfer(ctx, dockerproject.Take)
+	}
+	if err == nil {
+		err = m.swap().Undo()
+	}
 	if err == nil {
 		err = m.enter(ctx, phase, nil)
 	}
@@ -169,7 +180,7 @@ func (m *Move) restartDocker(ctx context.Context) error {
 		return startErr
 	}
 
-	if err := errors.Join(m.swap().Finish(), m.deleteProjects(ctx)); err != nil {
+	if err := m.release(ctx); err != nil {
 		return err
 	}
 	if err := m.enter(ctx, dockerproject.Returned, nil); err != nil || startErr == nil {

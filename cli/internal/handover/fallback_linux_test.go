@@ -34,6 +34,20 @@ func TestFallbackBeforeSkeinRanWritesNothing(t *testing.T) {
 	}
 }
 
+func TestFallbackNeverStartsSkeinOnPartOfTheVolumes(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t, dockerproject.InImporting)
+	w.podsRun = false
+	w.setFailure(failAt("Give", syscall.EIO))
+	m := w.move()
+	m.Group[0].SkeinRan = false
+
+	err := m.FallBack(t.Context(), "a test")
+	if !errors.Is(err, syscall.EIO) || w.podsRun {
+		t.Errorf("the result is %v, and Pods run: %v", err, w.podsRun)
+	}
+}
+
 func expectKept(t *testing.T, err error, reason string) {
 	t.Helper()
 	kept, ok := errors.AsType[FallbackError](err)

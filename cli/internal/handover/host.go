@@ -27,6 +27,8 @@ type Host struct {
 	Socket  string
 	Info    dockerengine.Info
 	Node    string
+	Storage Storage
+	Remains
 }
 
 // Connect returns the host, or explains why no project can move on it. DOCKER_HOST overrides
@@ -42,17 +44,21 @@ func Connect(ctx context.Context, s *cmdutil.Session, cluster *client.Cluster, d
 	if err == nil {
 		h.Node, err = dockerjournal.Locate(ctx, cluster, h.Info)
 	}
+	if err == nil {
+		h.Storage, err = readStorage(ctx, cluster, h.Node)
+	}
 	if err != nil {
 		h.Engine.Close()
 		return nil, err
 	}
+	h.Remains = h.OpenRemains()
 	return h, nil
 }
 
 // check sets Info.
 func (h *Host) check(ctx context.Context, uid int, command string) (err error) {
 	needsRoot := &clierr.Failure{
-		Message: "a move needs root, because it copies Docker's volumes with their owners; nothing was changed",
+		Message: "a move needs root, because it works on Docker's own files; nothing was changed",
 		Hint:    `run "sudo ` + command + `"`, Code: clierr.ExitForbidden,
 	}
 	const hintMapped = `use an engine that runs as root without userns-remap, or copy each volume with "skein volume backup" and "skein volume import"`

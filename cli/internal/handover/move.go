@@ -77,13 +77,16 @@ func (m *Move) stopPods(ctx context.Context) error {
 	return err
 }
 
-// swap returns the replacement of the paths whose newest data is in a claim, or was when Docker started.
-// Each Target.Claim is NAMESPACE/NAME.
+// swap returns the replacement of the paths whose newest data is in a claim, or was when Docker started. It
+// omits the volumes that the node transfers. Each Target.Claim is NAMESPACE/NAME.
 func (m *Move) swap() *volumeswap.Swap {
 	s := &volumeswap.Swap{ID: m.Group[0].Attempt}
 	for _, p := range m.Group {
 		s.Preserve = slices.Concat(s.Preserve, p.Files, p.EnvFiles, []string{filepath.Join(p.Directory, ".env")})
 		for _, v := range p.Volumes {
+			if v.IsLocal() {
+				continue
+			}
 			hasNewerData := p.SkeinRan && v.Imported
 			if hasNewerData || !p.Phase.Inward() {
 				s.Targets = append(s.Targets, volumeswap.Target{Claim: p.Namespace + "/" + v.Claim, Path: v.Path, File: v.File})
@@ -93,7 +96,7 @@ func (m *Move) swap() *volumeswap.Swap {
 	return s
 }
 
-// writeVolumes gives Docker the data of all claims, or of none.
+// writeVolumes gives Docker the data of all claims. After a failure, the caller must take them back.
 func (m *Move) writeVolumes(ctx context.Context) error {
 	swap := m.swap()
 	err := swap.Stage(func(key, dir string) error {
@@ -119,7 +122,18 @@ func (m *Move) writeVolumes(ctx context.Context) error {
 	for _, k := range kept {
 		m.Printf("the previous data of %s is kept in %s", k.Path, k.At)
 	}
-	return err
+	if err != nil {
+		return err
+	}
+	return m.transfer(ctx, dockerproject.Give)
+}
+
+// release deletes what skein has left of the projects, once Docker has their data.
+func (m *Move) release(ctx context.Context) error {
+	if err := errors.Join(m.swap().Finish(), m.deleteProjects(ctx)); err != nil {
+		return err
+	}
+	return m.transfer(ctx, dockerproject.Release)
 }
 
 func (m *Move) deleteProjects(ctx context.Context) error {

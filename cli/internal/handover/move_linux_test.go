@@ -100,6 +100,10 @@ func TestFullDiskResumesTheProject(t *testing.T) {
 	interruptEachStep(t, dockerproject.OutPreparing, failAt("after read web", syscall.ENOSPC), moveOut, expectResumed("has no room for volume shop/web"))
 }
 
+func TestFailedRenameResumesTheProject(t *testing.T) {
+	interruptEachStep(t, dockerproject.OutPreparing, failAt("after Give", syscall.EIO), moveOut, expectResumed("input/output error"))
+}
+
 func TestPodsThatDoNotStopResumeTheProject(t *testing.T) {
 	interruptEachStep(t, dockerproject.OutPreparing, failAt("stop pods", errors.New("node n2 is down")), moveOut, expectResumed("node n2 is down"))
 }

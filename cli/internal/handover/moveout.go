@@ -27,7 +27,7 @@ func (m *Move) Out(ctx context.Context) error {
 		var err error
 		switch m.phase() {
 		case dockerproject.OutPreparing:
-			err = m.enter(ctx, dockerproject.OutStopping, nil)
+			err = m.advance(ctx, m.transfer(ctx, dockerproject.CopyAhead), dockerproject.OutStopping)
 		case dockerproject.OutStopping:
 			err = m.advance(ctx, m.stopPods(ctx), dockerproject.OutWriting)
 		case dockerproject.OutWriting:
@@ -99,6 +99,9 @@ func (m *Move) fingerprintVolumes(ctx context.Context) {
 	m.written = map[string]string{}
 	for _, p := range m.Group {
 		for _, v := range p.Volumes {
+			if v.IsLocal() {
+				continue
+			}
 			if fingerprint, err := volumesource.Fingerprint(ctx, v.Path); err == nil {
 				m.written[v.Path] = fingerprint
 			}
@@ -119,7 +122,7 @@ func (m *Move) isUnchanged(ctx context.Context, v dockerproject.Volume) bool {
 
 func (m *Move) startOut(ctx context.Context) error {
 	m.Printf("starting %s in Docker", m.Subject())
-	failure := m.checkWritten()
+	failure := m.checkWritten(ctx)
 	if failure == nil {
 		failure = m.startContainers(ctx)
 	}
@@ -139,13 +142,14 @@ func (m *Move) startOut(ctx context.Context) error {
 }
 
 // checkWritten keeps a continued move from starting a service on an empty volume, and calling that a success.
-func (m *Move) checkWritten() error {
+func (m *Move) checkWritten(ctx context.Context) error {
+	isLost := func(v dockerproject.Volume) bool { return !v.IsLocal() && m.wasDeleted(v) }
 	for _, p := range m.Group {
-		if i := slices.IndexFunc(p.Volumes, m.wasDeleted); i >= 0 {
+		if i := slices.IndexFunc(p.Volumes, isLost); i >= 0 {
 			return fmt.Errorf("the data of volume %s/%s was deleted from %s", p.Namespace, p.Volumes[i].Claim, p.Volumes[i].Path)
 		}
 	}
-	return nil
+	return m.transfer(ctx, dockerproject.Give)
 }
 
 // wasDeleted reports whether the data that the move has written for a volume is gone. Docker deletes the swap's
@@ -175,7 +179,7 @@ func (m *Move) stopDocker(ctx context.Context) error {
 }
 
 func (m *Move) finishOut(ctx context.Context) error {
-	if err := errors.Join(m.swap().Finish(), m.deleteProjects(ctx)); err != nil {
+	if err := m.release(ctx); err != nil {
 		return err
 	}
 	return m.enter(ctx, dockerproject.Returned, nil)
@@ -184,6 +188,9 @@ func (m *Move) finishOut(ctx context.Context) error {
 // resume takes what Docker has written, and gives the host's paths their former contents. A path that kept
 // the data would look alive, and the next apply would take it for an edit.
 func (m *Move) resume(ctx context.Context) error {
+	if err := m.transfer(ctx, dockerproject.Take); err != nil {
+		return err
+	}
 	for _, p := range m.Group {
 		for i := range p.Volumes {
 			if err := m.takeBack(ctx, p, i); err != nil {
@@ -205,6 +212,7 @@ func (m *Move) takeBack(ctx context.Context, p *dockerproject.Project, i int) er
 	}
 
 	switch {
+	case v.IsLocal():
 	case m.wasDeleted(v):
 		m.Session.Warn([]string{fmt.Sprintf("volume %s/%s lacks anything that Docker has written, because %s was deleted", p.Namespace, v.Claim, v.Path)})
 	case m.isUnchanged(ctx, v):

@@ -18,7 +18,7 @@ import (
 )
 
 // A world is a host with Docker, and a cluster that runs the project shop. The services web and db each have
-// a volume with a file "orders". Each side appends a line to it when it starts, or stops.
+// a volume with a file "orders". Each side appends a line to it when it starts, or stops. The node renames a third volume.
 type world struct {
 	networks []composenet.Docker
 
@@ -32,11 +32,21 @@ type world struct {
 	journal  []byte
 	claims   map[string]string // the contents of "orders"
 	accepted map[string]string // every line that either side has written
+	renamed  place
 	podsRun  bool
 	deleted  bool
 	updated  string                  // the service that has another image in skein
 	fail     func(step string) error // may be nil
 }
+
+// A place is where the renamed volume is.
+type place int
+
+const (
+	inSkein place = iota
+	inDocker
+	released // in Docker, and without a claim
+)
 
 func newWorld(t *testing.T, phase dockerproject.Phase) *world {
 	w := &world{t: t, engine: enginetest.New(t), paths: map[string]string{}, claims: map[string]string{}, accepted: map[string]string{}, podsRun: true}
@@ -61,6 +71,7 @@ func newWorld(t *testing.T, phase dockerproject.Phase) *world {
 		})
 		p.Volumes = append(p.Volumes, dockerproject.Volume{Claim: service, Name: service, Path: w.paths[service], Imported: true})
 	}
+	p.Volumes = append(p.Volumes, dockerproject.Volume{Claim: "queue", Name: "queue", Path: "/volumes/queue/_data", ID: "pvc-1", Imported: true})
 	w.store(p)
 	w.engine.Intercept(w.intercept)
 	return w
@@ -145,6 +156,9 @@ func (w *world) intercept(call string) error {
 		if phase := w.stored().Phase; w.podsRun || phase.Owner() != dockerproject.OwnerDocker {
 			w.t.Errorf("%s in phase %s, while Pods run: %v", call, phase, w.podsRun)
 		}
+		if w.renamed == inSkein {
+			w.t.Errorf("%s without the renamed volume", call)
+		}
 		service := strings.Split(name, "-")[1]
 		w.accepted[service] += "docker\n"
 		w.check(os.WriteFile(w.paths[service]+"/orders", []byte(w.read(w.paths[service])+"docker\n"), 0o644))
@@ -164,6 +178,9 @@ func (w *world) Record(_ context.Context, projects ...*dockerproject.Project) er
 		w.t.Errorf("phase %s while Docker runs", phase)
 	}
 	return w.step("record "+string(phase), func() {
+		if phase.Owner() == dockerproject.OwnerSkein && w.renamed != inSkein {
+			w.t.Errorf("phase %s without the renamed volume", phase)
+		}
 		w.store(projects[0])
 		w.podsRun = w.podsRun || phase.Owner() == dockerproject.OwnerSkein
 	})
@@ -185,6 +202,25 @@ func (w *world) StopPods(context.Context, string) ([]string, error) {
 	})
 }
 
+func (w *world) Transfer(_ context.Context, _ string, step dockerproject.Step, _ func(int64, string)) error {
+	return w.step(string(step), func() {
+		if phase := w.stored().Phase; !phase.Allows(step) {
+			w.t.Errorf("%s in phase %s", step, phase)
+		}
+
+		switch {
+		case step == dockerproject.Take:
+			w.renamed = inSkein
+		case step == dockerproject.Give && w.podsRun, step == dockerproject.Release && w.renamed == inSkein:
+			w.t.Errorf("%s while skein uses the volume", step)
+		case step == dockerproject.Give:
+			w.renamed = inDocker
+		case step == dockerproject.Release:
+			w.renamed = released
+		}
+	})
+}
+
 func (w *world) ReadVolume(_ context.Context, _, claim, dir string, _ func(int64, int64)) error {
 	return w.step("read "+claim, func() { w.check(os.WriteFile(dir+"/orders", []byte(w.claims[claim]), 0o644)) })
 }
@@ -202,6 +238,9 @@ func (w *world) expectInDocker() {
 	w.t.Helper()
 	if phase := w.stored().Phase; phase != dockerproject.Returned || w.podsRun || !w.deleted {
 		w.t.Errorf("phase %s, Pods run: %v, deleted: %v", phase, w.podsRun, w.deleted)
+	}
+	if w.renamed != released {
+		w.t.Error("skein still has the claim of the renamed volume")
 	}
 	for service, path := range w.paths {
 		if c := w.engine.Get("shop-" + service + "-1"); !c.State.Running || !c.HostConfig.RestartPolicy.IsAlways() {

@@ -53,3 +53,20 @@ func SyncFileSystem(path string) error {
 	}
 	return nil
 }
+
+// CanRename reports whether an entry of one directory can be renamed into another, which need not exist.
+func CanRename(from, to string) bool {
+	for !exists(to) {
+		to = filepath.Dir(to)
+	}
+	source, sourceErr := DiskOf(from)
+	destination, destinationErr := DiskOf(to)
+	if sourceErr != nil || destinationErr != nil || source.Device != destination.Device {
+		return false
+	}
+
+	// Two mounts of one file system are separate too. The kernel checks that before it looks for the name.
+	const missing = ".skein-no-such-file"
+	err := unix.Rename(filepath.Join(from, missing), filepath.Join(to, missing))
+	return errors.Is(err, unix.ENOENT)
+}

@@ -17,3 +17,6 @@ func mkdirPrivate(string) error { return errors.ErrUnsupported }
 
 // SyncFileSystem needs Linux.
 func SyncFileSystem(string) error { return errors.ErrUnsupported }
+
+// CanRename needs Linux.
+func CanRename(string, string) bool { return false }

@@ -215,6 +215,8 @@ type Status struct {
 	Disabled []Container `json:"disabled,omitempty"`
 	// Failure is why a container of the project keeps running in Docker.
 	Failure string `json:"failure,omitempty"`
+	// Jobs lists the lines of the host's jobs that still use the project through Docker.
+	Jobs []Job `json:"jobs,omitempty"`
 
 	// Places is reported separately. It is nil in any other report.
 	Places []Place `json:"places,omitzero"`
@@ -235,6 +237,7 @@ func (s *Status) Add(report *Status) {
 		return
 	}
 	s.Failure = report.Failure
+	s.Jobs = report.Jobs
 
 	for _, stop := range report.Stops {
 		if slices.ContainsFunc(s.Stops, func(old Stop) bool { return old.Container == stop.Container && old.At.Equal(stop.At) }) {

@@ -10,15 +10,14 @@ import (
 
 // A Volume is the place of a claim's data in Docker.
 type Volume struct {
-	Claim       string `json:"claim"`          // empty if Shared is set
-	Name        string `json:"name,omitempty"` // of Docker's volume; empty for a host path
-	Path        string `json:"path,omitempty"`
-	Service     string `json:"service,omitempty"`
-	Target      string `json:"target,omitempty"`
-	File        bool   `json:"file,omitempty"` // Path is a single file
-	Anonymous   bool   `json:"anonymous,omitempty"`
-	Imported    bool   `json:"imported,omitempty"` // the claim has all of Docker's data
-	Fingerprint string `json:"fingerprint,omitempty"`
+	Claim     string `json:"claim"`          // empty if Shared is set
+	Name      string `json:"name,omitempty"` // of Docker's volume; empty for a host path
+	Path      string `json:"path,omitempty"`
+	Service   string `json:"service,omitempty"`
+	Target    string `json:"target,omitempty"`
+	File      bool   `json:"file,omitempty"` // Path is a single file
+	Anonymous bool   `json:"anonymous,omitempty"`
+	Imported  bool   `json:"imported,omitempty"` // the claim has all of Docker's data
 
 	// ID names the directory volume that the node fills from Path, or empties into it.
 	ID string `json:"id,omitempty"`

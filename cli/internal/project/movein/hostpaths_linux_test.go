@@ -28,3 +28,10 @@ func TestExamineFindsLinksAndMissingPaths(t *testing.T) {
 		}
 	}
 }
+
+func check(t *testing.T, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}

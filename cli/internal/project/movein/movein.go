@@ -62,7 +62,7 @@ func Run(ctx context.Context, opt Options) error {
 
 	m := &mover{
 		steps: &clusterSteps{host: h, plan: p, proxies: input.Proxies, prepared: map[string]*preparedProject{}}, out: opt.Session.Text(), log: opt.Session.Stderr,
-		node: h.Node, engineRoot: h.Info.DockerRootDir,
+		node: h.Node, engineRoot: h.Info.DockerRootDir, attempt: h.NewAttempt(),
 	}
 	err = m.moveAll(ctx, p.Groups)
 	if err == nil {

@@ -7,8 +7,9 @@ import (
 	"io"
 	"slices"
 	"strings"
-	"sync"
 	"time"
+
+	"k8s.io/apimachinery/pkg/util/uuid"
 
 	"github.com/skein-dev/skein/cli/internal/clierr"
 	"github.com/skein-dev/skein/cli/internal/dockerjournal"
@@ -34,17 +35,15 @@ type steps interface {
 	TakeBaseline(ctx context.Context, p *plan.Project) error
 	// Stop disables the restart policies of containers, and stops them.
 	Stop(ctx context.Context, containers []dockerengine.Container) error
-	// Import replaces the data of the claims. It passes to checkpoint each copy that is worth keeping after
-	// an interruption, and skips those whose fingerprints still match.
-	Import(ctx context.Context, g *plan.Group, checkpoint checkpointFunc) error
+	// Transfer makes the node perform a step on the volumes in the stored records.
+	Transfer(ctx context.Context, g *plan.Group, records []*dockerproject.Project, step dockerproject.Step) error
 	// Start applies prepared projects, and waits for their services.
 	Start(ctx context.Context, projects []*plan.Project) error
 	Judge(ctx context.Context, g *plan.Group) (dockerjournal.Verdict, error)
+	// Mirror converts claims into mirrored volumes while their services run.
+	Mirror(ctx context.Context, namespace string, claims []string) error
 	HandBack(ctx context.Context, records []*dockerproject.Project, reason string) error
 }
-
-// A checkpointFunc stores a finished copy in the record of a project. It is safe for concurrent use.
-type checkpointFunc func(p *plan.Project, v dockerproject.Volume) error
 
 // A mover takes groups of projects through the phases of a move.
 type mover struct {
@@ -52,6 +51,7 @@ type mover struct {
 	out, log io.Writer // for results and for progress
 
 	node, engineRoot string
+	attempt          string // see dockerproject.Spec
 }
 
 // moveAll moves one group after the other. The failure of one does not affect the rest.
@@ -118,7 +118,32 @@ func (m *groupMove) run(ctx context.Context) error {
 		return m.unfinished(ctx, err)
 	}
 	m.printResult()
-	return nil
+	return m.mirror(ctx)
+}
+
+// mirror converts the volumes that get mirrors. That follows the check, so that a fallback is a rename.
+func (m *groupMove) mirror(ctx context.Context) error {
+	var failures []error
+	for _, r := range m.records {
+		var claims []string
+		for _, v := range r.Volumes {
+			if v.Mirror {
+				claims = append(claims, v.Claim)
+			}
+		}
+		if len(claims) == 0 {
+			continue
+		}
+
+		fmt.Fprintf(m.log, "Mirroring the volumes of %s while it runs\n", textutil.Sanitize(r.Name))
+		if err := m.steps.Mirror(ctx, r.Namespace, claims); err != nil {
+			f := summarize(ctx, err)
+			f.Message = r.Name + " has moved, but its volumes may not be mirrored: " + f.Message
+			f.Hint = `run "skein volume mirror ` + strings.Join(claims, " ") + " -n " + r.Namespace + `"`
+			failures = append(failures, f)
+		}
+	}
+	return clierr.Join(failures)
 }
 
 // initialRecords returns the records of an interrupted move, and otherwise new ones.
@@ -136,6 +161,10 @@ func (m *groupMove) initialRecords() (records []*dockerproject.Project) {
 			}
 			recordContainers(r, p)
 		}
+		if m.group.Phase == "" || m.group.Phase == dockerproject.InStopping {
+			r.Attempt = m.attempt
+			recordVolumes(r, p)
+		}
 
 		// The flags of a command that continues a move can replace these.
 		r.Files = p.Files
@@ -143,6 +172,17 @@ func (m *groupMove) initialRecords() (records []*dockerproject.Project) {
 		r.Profiles = p.Profiles
 	}
 	return records
+}
+
+// recordVolumes names the new volumes before the node creates them, so that a step can be repeated.
+func recordVolumes(r *dockerproject.Project, p *plan.Project) {
+	r.Volumes = nil
+	for _, v := range p.Imports {
+		if v.Claim != "" {
+			v.ID = "pvc-" + string(uuid.NewUUID())
+		}
+		r.Volumes = append(r.Volumes, v.Volume)
+	}
 }
 
 func recordContainers(r *dockerproject.Project, p *plan.Project) {
@@ -165,6 +205,9 @@ func (m *groupMove) prepare(ctx context.Context) error {
 	if err := m.prepareEach(ctx, m.group.Projects); err != nil {
 		return err
 	}
+	if err := m.transfer(ctx, dockerproject.CopyAhead); err != nil {
+		return err
+	}
 	for _, p := range m.group.Projects {
 		if err := m.steps.TakeBaseline(ctx, p); err != nil {
 			return err
@@ -182,6 +225,10 @@ func (m *groupMove) prepare(ctx context.Context) error {
 		}
 	}
 	return nil
+}
+
+func (m *groupMove) transfer(ctx context.Context, step dockerproject.Step) error {
+	return m.steps.Transfer(ctx, m.group, m.records, step)
 }
 
 func containersChanged(p *plan.Project) error {
@@ -264,7 +311,7 @@ func (m *groupMove) stop(ctx context.Context) error {
 	return m.steps.Stop(ctx, all)
 }
 
-// importVolumes copies the volumes, and gives the projects to skein. It never runs once skein has had them.
+// importVolumes takes the volumes, and gives the projects to skein. It never runs once skein has had them.
 func (m *groupMove) importVolumes(ctx context.Context) error {
 	if err := m.enter(ctx, dockerproject.InImporting); err != nil {
 		return err
@@ -273,7 +320,10 @@ func (m *groupMove) importVolumes(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if err := m.steps.Import(ctx, m.group, m.checkpoint(ctx)); err != nil {
+	if slices.ContainsFunc(m.records, (*dockerproject.Project).HasLocalVolumes) {
+		m.progress("Taking the volumes of %s")
+	}
+	if err := m.transfer(ctx, dockerproject.Take); err != nil {
 		return err
 	}
 
@@ -285,33 +335,15 @@ func (m *groupMove) importVolumes(ctx context.Context) error {
 		return errStartedAgain
 	}
 
-	for i, p := range m.group.Projects {
-		m.records[i].Volumes = nil
-		for _, v := range p.Imports {
-			v.Imported = true
-			v.Fingerprint = ""
-			m.records[i].Volumes = append(m.records[i].Volumes, v.Volume)
+	for _, r := range m.records {
+		for i := range r.Volumes {
+			r.Volumes[i].Imported = true
 		}
 	}
 	return m.enter(ctx, dockerproject.InStarting)
 }
 
-// checkpoint uses the move's context. If the failure of another copy canceled a write, that could still
-// be committed later, and conflict with the fallback.
-func (m *groupMove) checkpoint(ctx context.Context) checkpointFunc {
-	var mu sync.Mutex
-	return func(p *plan.Project, v dockerproject.Volume) error {
-		mu.Lock()
-		defer mu.Unlock()
-
-		r := m.records[slices.Index(m.group.Projects, p)]
-		others := slices.DeleteFunc(slices.Clone(r.Volumes), func(old dockerproject.Volume) bool { return old.Claim == v.Claim })
-		r.Volumes = append(others, v)
-		return m.steps.Put(ctx, m.records)
-	}
-}
-
-var errStartedAgain = clierr.Failed(`disable the cron job or unit that runs "docker compose up"`, "Docker started a container again while its volumes were copied")
+var errStartedAgain = clierr.Failed(`disable the cron job or unit that runs "docker compose up"`, "Docker started a container again while skein took its volumes")
 
 // stoppedState returns values that change if a container starts. It fails if one runs, or if
 // Compose has replaced one, because the plan then has the wrong anonymous volumes.
@@ -362,6 +394,9 @@ func (m *groupMove) abandon(ctx context.Context, cause error) error {
 	defer cancel()
 
 	f := summarize(ctx, cause)
+	if err := m.transfer(cleanup, dockerproject.Release); err != nil {
+		fmt.Fprintf(m.log, "note: cannot delete the copies of the volumes: %s\n", textutil.Sanitize(clierr.From(err).Message))
+	}
 	for _, r := range m.records {
 		r.Reason = f.Message
 	}

@@ -28,6 +28,7 @@ type fakeProject struct {
 	record        *dockerproject.Project
 
 	prepared, applied   bool
+	taken               string // the ID of skein's volume, while that has the data
 	acknowledged        []int
 	inDocker, inCluster []int // the orders in the volume
 }
@@ -192,21 +193,30 @@ func (s *fakeServer) Stop(ctx context.Context, containers []dockerengine.Contain
 	return nil
 }
 
-func (s *fakeServer) Import(ctx context.Context, g *plan.Group, checkpoint checkpointFunc) error {
-	for _, project := range g.Projects {
-		p := s.projects[project.Name]
-		err := s.step(ctx, "import", func() error {
-			p.inCluster = slices.Clone(p.inDocker)
+// Transfer renames the volumes.
+func (s *fakeServer) Transfer(ctx context.Context, _ *plan.Group, records []*dockerproject.Project, step dockerproject.Step) error {
+	for _, r := range records {
+		p := s.projects[r.Name]
+		err := s.step(ctx, string(step), func() error {
+			if !p.record.Phase.Allows(step) {
+				s.t.Errorf("%s in phase %s", step, p.record.Phase)
+			}
+			if id := p.record.Volumes[0].ID; step == dockerproject.Take && p.taken != id {
+				p.taken = id
+				p.inCluster = p.inDocker
+				p.inDocker = nil
+			}
 			return nil
 		})
-		if err == nil && project.Name == "proxy" { // only its volume is large
-			err = checkpoint(project, dockerproject.Volume{Claim: "data", Fingerprint: "copied"})
-		}
 		if err != nil {
 			return err
 		}
 	}
 	return nil
+}
+
+func (s *fakeServer) Mirror(ctx context.Context, namespace string, claims []string) error {
+	return s.step(ctx, "mirror "+namespace+"/"+strings.Join(claims, ","), func() error { return nil })
 }
 
 func (s *fakeServer) Start(ctx context.Context, projects []*plan.Project) error {
@@ -252,8 +262,10 @@ func (s *fakeServer) HandBack(ctx context.Context, records []*dockerproject.Proj
 		for _, r := range records {
 			p := s.projects[r.Name]
 			p.applied = false
-			if r.SkeinRan && len(r.Volumes) == 1 && r.Volumes[0].Imported {
-				p.inDocker = slices.Clone(p.inCluster)
+			if p.taken == r.Volumes[0].ID {
+				p.taken = ""
+				p.inDocker = p.inCluster
+				p.inCluster = nil
 			}
 		}
 		if err := enter(dockerproject.FallbackStarting); err != nil {
@@ -368,7 +380,7 @@ func TestMoveStopsDockerOnlyAfterThePreparation(t *testing.T) {
 
 	s.expect(dockerproject.Moved)
 	got := strings.Join(slices.Compact(slices.DeleteFunc(s.calls, func(call string) bool { return call == "list" })), ", ")
-	const want = "hold, put InPreparing, prepare, baseline, put InStopping, stop, put InImporting, import, put InImporting, import, put InStarting, start, judge, put Moved"
+	const want = "hold, put InPreparing, prepare, CopyAhead, baseline, put InStopping, stop, put InImporting, Take, put InStarting, start, judge, put Moved"
 	if got != want {
 		t.Errorf("got  %s\nwant %s", got, want)
 	}
@@ -438,7 +450,7 @@ func TestEachFailureLeavesOneSideWithAllData(t *testing.T) {
 			switch call := whole.calls[n/2]; call {
 			case "hold", "put InPreparing", "judge", "put Moved":
 				expectFailure(t, err, clierr.ExitFailed, "no space left")
-			case "prepare", "baseline":
+			case "prepare", "CopyAhead", "baseline":
 				expectFailure(t, err, clierr.ExitFailed, "nothing was stopped")
 				s.expect(dockerproject.Returned)
 			default:
@@ -456,13 +468,13 @@ func TestEachFailureLeavesOneSideWithAllData(t *testing.T) {
 func TestInterruptionNamesTheCommandThatContinues(t *testing.T) {
 	t.Parallel()
 	s := newFakeServer(t)
-	err := s.runUntil(func(call string, _ bool) bool { return call == "import" })
+	err := s.runUntil(func(call string, _ bool) bool { return call == "Take" })
 	expectFailure(t, err, clierr.ExitCanceled, "the services may be down\n"+`to continue, run "skein apply --from-docker -p proxy"`)
 }
 
 func TestEditDuringAnInterruption(t *testing.T) {
 	t.Parallel()
-	for at, want := range map[string]dockerproject.Phase{"import": dockerproject.Returned, "start": dockerproject.Returned, "judge": dockerproject.Moved} {
+	for at, want := range map[string]dockerproject.Phase{"Take": dockerproject.Returned, "start": dockerproject.Returned, "judge": dockerproject.Moved} {
 		s := newFakeServer(t)
 		_ = s.runUntil(func(call string, _ bool) bool { return call == at })
 		s.problems = []plan.Problem{{Text: "the Compose file no longer exists"}}
@@ -474,16 +486,13 @@ func TestEditDuringAnInterruption(t *testing.T) {
 	}
 }
 
-func TestContainerThatStartsDuringTheCopyEndsTheMove(t *testing.T) {
+func TestContainerThatStartsDuringTheTransferEndsTheMove(t *testing.T) {
 	t.Parallel()
 	s := newFakeServer(t)
 	s.intercept = func(call string, done bool) error {
-		if call == "import" && done { // the node stops it again
+		if call == "Take" && done { // the node stops it again
 			proxy := s.projects["proxy"]
-			proxy.running = true
 			proxy.startedAt += "+"
-			s.visit()
-			proxy.running = false
 		}
 		return nil
 	}
@@ -505,7 +514,7 @@ func TestOutdatedPlanChangesNothing(t *testing.T) {
 
 	t.Run("another command has finished the move", func(t *testing.T) {
 		s := newFakeServer(t)
-		_ = s.runUntil(func(call string, _ bool) bool { return call == "import" })
+		_ = s.runUntil(func(call string, _ bool) bool { return call == "Take" })
 		g := s.survey()
 		if err := s.run(); err != nil {
 			t.Fatal(err)
@@ -516,22 +525,20 @@ func TestOutdatedPlanChangesNothing(t *testing.T) {
 	})
 }
 
-func TestFinishedCopyIsRecordedUntilSkeinStarts(t *testing.T) {
+func TestMirrorFollowsTheMove(t *testing.T) {
 	t.Parallel()
 	s := newFakeServer(t)
-	_ = s.runUntil(func(call string, _ bool) bool { return call == "put InStarting" })
-	if got := s.projects["proxy"].record.Volumes; len(got) != 1 || got[0].Fingerprint != "copied" {
-		t.Errorf("after the copy, the record has %+v", got)
+	g := s.survey()
+	g.Projects[1].Imports[0].Mirror = true
+	s.intercept = func(call string, _ bool) error {
+		if call == "mirror shop/data" {
+			return errors.New("no room")
+		}
+		return nil
 	}
 
-	g := s.survey()
-	g.Projects[0].Imports[0].Fingerprint = "copied"
-	if err := s.move(t.Context(), g); err != nil {
-		t.Fatal(err)
-	}
-	if got := s.projects["proxy"].record.Volumes; len(got) != 1 || got[0].Fingerprint != "" {
-		t.Errorf("after the move, the record has %+v", got)
-	}
+	expectFailure(t, s.move(t.Context(), g), clierr.ExitFailed, "may not be mirrored: no room\n"+`run "skein volume mirror data -n shop"`)
+	s.expect(dockerproject.Moved)
 }
 
 func TestContainerThatIsReplacedAfterThePreparationEndsTheMove(t *testing.T) {
@@ -565,11 +572,10 @@ func TestMoveInAfterAMoveBackTakesDockersNewerData(t *testing.T) {
 	for n := range 2 * len(whole.calls) {
 		s := newFakeServer(t)
 		s.broken = true
-		_ = s.run() // leaves stale claims, and records in which skein has run
+		_ = s.run() // leaves records in which skein has run
 		s.broken = false
 		s.visit()
 
-		// A fallback before the new copy is complete must not write the stale claims over Docker's data.
 		_ = s.runUntil(nth(n))
 		s.problems = []plan.Problem{{Text: "the file was edited"}}
 		if g := s.survey(); g != nil && g.Phase != "" {

@@ -87,6 +87,7 @@ func (s *clusterSteps) Prepare(ctx context.Context, p *plan.Project) error {
 	}
 
 	c := s.newConversion(p.Source, p.Scale, compose.Discovery{Granted: p.GetsSocket(), Listed: s.plan.IsListed(p.Namespace)}, p.Network)
+	c.opt.Compose.InPlace.SharedVolumes = p.SharedVolumes
 	prepared := &preparedProject{conversion: c, inspect: handover.Inspector(cluster, list, images.Inspector(c.opt, false))}
 	if err := checkUnedited(ctx, p, s.opt.Compose.Environ); err != nil {
 		return err
@@ -131,6 +132,10 @@ func (s *clusterSteps) grant(ctx context.Context, p *plan.Project) error {
 		if err != nil {
 			return err
 		}
+	}
+
+	if slices.Contains(s.plan.LogReaders(), p.Namespace) {
+		return proxies.GrantLogs(ctx, s.cluster, p.Namespace)
 	}
 	return nil
 }

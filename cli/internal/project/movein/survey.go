@@ -14,7 +14,6 @@ import (
 	"github.com/skein-dev/skein/cli/internal/client"
 	"github.com/skein-dev/skein/cli/internal/clierr"
 	"github.com/skein-dev/skein/cli/internal/dockerjournal"
-	"github.com/skein-dev/skein/cli/internal/handover"
 	"github.com/skein-dev/skein/cli/internal/project/images"
 	"github.com/skein-dev/skein/cli/internal/project/live"
 	"github.com/skein-dev/skein/cli/internal/project/movein/plan"
@@ -230,17 +229,20 @@ func (h *host) readStorage(ctx context.Context, in *plan.Input, c *plan.Candidat
 			return err
 		}
 
-		in.Volumes[name], err = measure(ctx, volume)
+		measured, err := measure(ctx, volume, c.Interrupted(h.Node))
 		if err != nil {
 			return err
 		}
+		findDestinations(&measured, h.Storage)
+		in.Volumes[name] = measured
 	}
 	return nil
 }
 
 // readCluster adds the disk, the proxies and the ports of the cluster to in.
 func (h *host) readCluster(ctx context.Context, in *plan.Input) (err error) {
-	in.Disk = handover.VolumeDisk()
+	in.Disk = h.Storage.Disk()
+	in.MirrorsByDefault = h.Storage.MirrorsByDefault
 	in.Firewall, err = h.readFirewall(ctx)
 	if err != nil {
 		return err

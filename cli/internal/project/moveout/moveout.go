@@ -152,7 +152,7 @@ func (c *command) planGroup(ctx context.Context, g *group) error {
 			g.staying = append(g.staying, &f)
 		}
 	}
-	return nil
+	return checkShared(g.plans, g.waiting)
 }
 
 // hasBegun reports whether a record, which may be nil, has everything that is needed to finish a move.
@@ -203,7 +203,7 @@ func (c *command) planAndMove(ctx context.Context, groups []*group) (failures []
 	if len(c.planned) == 0 {
 		return failures
 	}
-	if err := c.checkRoom(c.planned, handover.VolumeDisk()); err != nil {
+	if err := c.checkRoom(c.planned, c.Storage.Disk()); err != nil {
 		return []error{err}
 	}
 	printOutlook(c.Session.Text())
@@ -239,6 +239,9 @@ func (c *command) move(ctx context.Context, plans []*plan) error {
 		record, err := c.prepare(ctx, p)
 		if err != nil {
 			return notPrepared(ctx, p, err)
+		}
+		for i := range record.Volumes {
+			c.chooseTransfer(&record.Volumes[i], record.Volumes[i].Path)
 		}
 		records = append(records, record)
 		namespaces = append(namespaces, p.namespace)

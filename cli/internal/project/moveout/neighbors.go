@@ -86,7 +86,8 @@ func (v volume) overlaps(other volume) bool {
 	if v.written != "" && other.written != "" {
 		return volumeswap.Contains(v.Path, other.Path) || volumeswap.Contains(other.Path, v.Path)
 	}
-	return v.Name != "" && v.Name == other.Name
+	isShared := v.Shared != "" && v.Shared == other.Shared
+	return v.Name != "" && v.Name == other.Name && !isShared
 }
 
 // skipReadOnly leaves a shared path alone if it exists, and the project has only read its copy. It reports

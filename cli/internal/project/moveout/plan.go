@@ -71,6 +71,9 @@ func (c *command) plan(ctx context.Context, s *state) (*plan, error) {
 	if err := p.planVolumes(c.Node); err != nil {
 		return nil, err
 	}
+	if err := c.planLocal(p); err != nil {
+		return nil, err
+	}
 	if err := c.checkDocker(ctx, p); err != nil {
 		return nil, err
 	}
@@ -236,7 +239,8 @@ func (p *plan) checkOtherContainer(c dockerengine.Container) error {
 	}
 
 	for _, v := range p.volumes {
-		if slices.ContainsFunc(c.Mounts, v.isMountedBy) {
+		isDisturbed := func(m dockerengine.Mount) bool { return v.isMountedBy(m) && !v.keepsReading(m) }
+		if slices.ContainsFunc(c.Mounts, isDisturbed) {
 			return clierr.Failed(`run "docker stop `+c.Name+`" first`, "container %s uses %s, which the move would replace", c.Name, v.destination())
 		}
 	}

@@ -34,7 +34,7 @@ func (c *command) printUnfinished(g *group) {
 func (c *command) printGroup(g *group) {
 	w := c.Session.Text()
 	if len(g.plans) > 1 {
-		printLine(w, "The projects %s share a network or a proxy, so they move together.", namesOf(g.plans))
+		printLine(w, "The projects %s share a network, a proxy or a volume, so they move together.", namesOf(g.plans))
 	}
 	for _, p := range g.plans {
 		p.print(w)
@@ -75,7 +75,7 @@ func (p *plan) print(w io.Writer) {
 		printLine(w, "  image %s (%s) %s", e.Tag, imagename.ShortID(e.Digest), origin)
 	}
 	for _, v := range p.volumes {
-		printLine(w, "  volume %s (%s) is written to %s", v.Claim, bytesize.BinaryWithUnit(v.size), v.destination())
+		printLine(w, "  %s", v.describe())
 	}
 	for _, path := range p.inPlace {
 		printLine(w, "  %s stays in place", path)
@@ -87,6 +87,16 @@ func (p *plan) print(w io.Writer) {
 	for _, file := range slices.Sorted(maps.Keys(p.project.EnvFiles)) {
 		printLine(w, "  %s is written from the cluster's copy", file)
 	}
+}
+
+func (v volume) describe() string {
+	switch {
+	case v.Shared != "":
+		return v.Shared + " returns to " + v.destination()
+	case v.isRenamed():
+		return "volume " + v.Claim + " is renamed to " + v.destination()
+	}
+	return "volume " + v.Claim + " (" + bytesize.BinaryWithUnit(v.size) + ") is written to " + v.destination()
 }
 
 // printKeptVolumes suggests a deletion only for a project whose volumes Docker has all received.
@@ -111,6 +121,6 @@ func (c *command) printKeptVolumes(ctx context.Context, records []*dockerproject
 }
 
 func printOutlook(w io.Writer) {
-	fmt.Fprintln(w, "The services are down while their volumes are written. Replaced data and images are kept. "+
+	fmt.Fprintln(w, "The services restart, and stay down while any volume is written. Replaced data and images are kept. "+
 		"Updates, undo and skein's backups of new data end. If Docker fails to start a project, skein resumes it.")
 }

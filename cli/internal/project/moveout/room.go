@@ -44,7 +44,9 @@ func (c *command) checkRoom(plans []*plan, volumeDisk volumeswap.Disk) error {
 	counted := map[string]bool{}
 	for _, p := range plans {
 		for _, v := range p.volumes {
-			errs = append(errs, add(cmp.Or(v.Path, filepath.Join(dockerRoot, "volumes")), v.size))
+			if !v.isRenamed() {
+				errs = append(errs, add(cmp.Or(v.Path, filepath.Join(dockerRoot, "volumes")), v.size))
+			}
 		}
 		for _, e := range p.images {
 			if e.InDocker == "" && !counted[e.Digest] {
@@ -76,7 +78,7 @@ func (c *command) checkRoomToResume(plans []*plan, disk volumeswap.Disk) error {
 	var needed int64
 	for _, p := range plans {
 		for _, v := range p.volumes {
-			if len(p.services) > 0 && !v.unused && v.node == c.Node {
+			if len(p.services) > 0 && !v.unused && v.node == c.Node && !v.IsLocal() {
 				needed += v.size
 			}
 		}

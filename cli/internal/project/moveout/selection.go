@@ -12,6 +12,7 @@ import (
 	"github.com/skein-dev/skein/cli/internal/clierr"
 	"github.com/skein-dev/skein/cli/internal/dockerjournal"
 	"github.com/skein-dev/skein/cli/internal/project/live"
+	"github.com/skein-dev/skein/cli/internal/project/proxies"
 	"github.com/skein-dev/skein/cli/internal/textutil"
 	"github.com/skein-dev/skein/internal/docker/dockerproject"
 	"github.com/skein-dev/skein/internal/project/discovery"
@@ -69,6 +70,7 @@ func (c *command) readInventory(ctx context.Context) (*inventory, error) {
 		inv.visible[n.Metadata.Name] = discovery.Visible(n.Metadata.Name, n.Metadata.Annotations)
 	}
 
+	routes := map[string]bool{}
 	for _, kind := range []string{"deployments", "daemonsets"} {
 		list, err := live.ListObjects[workload](ctx, c.cluster, &skeinv1.GetRequest{Kind: kind, AllNamespaces: true, LabelSelector: compose.PartOf})
 		if err != nil {
@@ -77,9 +79,13 @@ func (c *command) readInventory(ctx context.Context) (*inventory, error) {
 		for _, w := range list {
 			if namespace := w.Metadata.Namespace; inv.exists[namespace] && !isPreview[namespace] {
 				inv.networks[namespace] = append(inv.networks[namespace], compose.NetworkLabels(w.Spec.Template.Labels)...)
+				routes[namespace] = routes[namespace] || proxies.MayRoute(w.Metadata.Annotations)
 			}
 		}
 	}
+
+	// A dashboard lists all projects, and must not tie them together.
+	maps.DeleteFunc(inv.visible, func(namespace string, _ []string) bool { return !routes[namespace] })
 	return inv, nil
 }
 
@@ -119,9 +125,15 @@ func (inv *inventory) movingWith(record *dockerproject.Project) []string {
 }
 
 // areConnected reports whether two running projects share a network, or one is the other's proxy. A proxy or a
-// service on the host's network needs no shared one.
+// service on the host's network needs no shared one. Projects that share a volume need not run.
 func (inv *inventory) areConnected(a, b string) bool {
-	if _, runs := inv.networks[a]; !runs {
+	if sharedVolume(inv.records[a], inv.records[b]) != "" {
+		return true
+	}
+
+	_, firstRuns := inv.networks[a]
+	_, secondRuns := inv.networks[b]
+	if !firstRuns || !secondRuns {
 		return false
 	}
 	sharesNetwork := slices.ContainsFunc(inv.networks[a], func(n string) bool { return slices.Contains(inv.networks[b], n) })
@@ -132,7 +144,7 @@ func (inv *inventory) areConnected(a, b string) bool {
 func (inv *inventory) connectedTo(first string) []string {
 	members := []string{first}
 	for i := 0; i < len(members); i++ {
-		for other := range inv.networks {
+		for other := range inv.exists {
 			record := inv.records[other]
 			isSkeins := record == nil || record.Phase == dockerproject.Moved || record.Phase == dockerproject.OutPreparing
 			if isSkeins && inv.areConnected(members[i], other) && !slices.Contains(members, other) {

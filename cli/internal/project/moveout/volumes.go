@@ -98,7 +98,7 @@ func (p *plan) warnDeletedClaims() {
 	warned := map[string]bool{}
 	for _, entry := range taken {
 		exists := slices.ContainsFunc(p.claims, func(c claim) bool { return c.name == entry.Claim })
-		if exists || warned[entry.Claim] || !p.dockerMounts(entry) {
+		if exists || entry.Shared != "" || warned[entry.Claim] || !p.dockerMounts(entry) {
 			continue
 		}
 		warned[entry.Claim] = true

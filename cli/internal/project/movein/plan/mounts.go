@@ -14,12 +14,20 @@ import (
 	"github.com/skein-dev/skein/cli/internal/spec"
 	"github.com/skein-dev/skein/internal/docker/dockerengine"
 	"github.com/skein-dev/skein/internal/docker/dockerproject"
+	"github.com/skein-dev/skein/internal/project/inplace"
 	"github.com/skein-dev/skein/internal/project/mountopts"
 	"github.com/skein-dev/skein/internal/text/bytesize"
 )
 
 // planMounts decides where the data of each mount goes.
 func (p *Project) planMounts(in *Input) {
+	if p.hasTakenVolumes(in) {
+		p.planRecorded()
+		p.checkRecorded(in)
+		return
+	}
+
+	p.SharedVolumes = []inplace.SharedVolume{}
 	for _, service := range p.Description.Services {
 		if service.Inactive {
 			continue
@@ -39,9 +47,66 @@ func (p *Project) planMounts(in *Input) {
 			p.checkUnclaimed(in, &service)
 		}
 	}
-	for _, v := range p.Imports {
-		p.checkSharing(in, v)
+}
+
+// hasTakenVolumes reports whether an interrupted move may have renamed volumes, so that Docker no longer
+// describes them.
+func (p *Project) hasTakenVolumes(in *Input) bool {
+	return p.Interrupted(in.Node) && p.Record.Phase != dockerproject.InStopping
+}
+
+// planRecorded continues with the volumes of an interrupted move.
+func (p *Project) planRecorded() {
+	if p.Record.Phase == dockerproject.InImporting && p.Record.Attempt == "" {
+		p.refuse("", "an earlier version of skein has begun the move, and has not recorded its volumes")
 	}
+
+	for _, v := range p.Record.Volumes {
+		source := "volume " + v.Name
+		if v.Anonymous {
+			source = "anonymous volume " + v.Target
+		}
+		if v.Claim != "" && !p.hasClaim(v.Claim) {
+			p.refuse("", "the claim of the %s was deleted", source)
+		}
+
+		p.addMount(v.Service, source, "moves as planned before the interruption")
+		p.Imports = append(p.Imports, Import{Volume: v})
+	}
+}
+
+// checkRecorded refuses to start a service without a volume that the interrupted move did not include.
+func (p *Project) checkRecorded(in *Input) {
+	check := func(source string, isEntry func(dockerproject.Volume) bool) {
+		if !slices.ContainsFunc(p.Record.Volumes, isEntry) {
+			p.refuse("", "skein lacks the data of the %s, and cannot add it to an interrupted move", source)
+		}
+	}
+
+	for _, service := range p.Description.Services {
+		if service.Inactive {
+			continue
+		}
+		for _, m := range service.Mounts {
+			volume, exists := in.Volumes[m.Volume]
+			if exists && m.Kind == compose.MountVolume && !volume.Empty && !p.isShared(m.Volume) {
+				check("volume "+m.Volume, func(v dockerproject.Volume) bool { return v.Name == m.Volume })
+			}
+		}
+		for _, c := range p.running(service.Name) {
+			for _, m := range anonymousMounts(c) {
+				if p.claimOf(compose.AnonymousSource(service.Name, targetOf(m))) != "" {
+					check("anonymous volume "+targetOf(m), func(v dockerproject.Volume) bool { return v.Service == service.Name && v.Target == targetOf(m) })
+				}
+			}
+		}
+	}
+}
+
+// isShared reports whether the stored placement has a host path for a named volume.
+func (p *Project) isShared(volume string) bool {
+	placement := p.Manifest.Placement
+	return placement != nil && placement.Spec.SharedPath(compose.VolumeSource(volume, p.Name)) != ""
 }
 
 func (p *Project) addMount(service, source, format string, args ...any) {
@@ -74,10 +139,9 @@ func (p *Project) planDeclared(in *Input, service string, m compose.DescribedMou
 	case !exists:
 		p.addMount(service, source, "starts empty; Docker does not have it")
 	case volume.Driver != "local" || attaches: // its directory has the files only while a container runs
-		p.refuse("mount that storage on the host, and bind-mount the directory", "the volume %s is not stored by Docker itself, so skein cannot copy it", m.Volume)
+		p.refuse("mount that storage on the host, and bind-mount the directory", "the volume %s is not stored by Docker itself, so skein cannot take it", m.Volume)
 	default:
-		claim := cmp.Or(m.ExternalClaim, p.claimOf(m.Source))
-		p.addImport(source, volume, Import{Volume: dockerproject.Volume{Claim: claim, Service: service, Target: m.Target}, External: m.ExternalClaim != ""})
+		p.planNamed(in, service, m, volume)
 	}
 }
 
@@ -137,7 +201,7 @@ func (p *Project) planAnonymous(in *Input, service *compose.DescribedService, c 
 			v.Replica = replica
 			source += fmt.Sprintf(" of replica %d", number)
 		}
-		p.addImport(source, volume, v)
+		p.addImport(in, source, volume, v)
 	}
 }
 
@@ -160,61 +224,65 @@ func (p *Project) imports(volume string) bool {
 	return slices.ContainsFunc(p.Imports, func(v Import) bool { return v.Name == volume })
 }
 
-func (p *Project) addImport(source string, volume DockerVolume, v Import) {
+// addImport plans the move of a volume into a claim, or into v.Shared.
+func (p *Project) addImport(in *Input, source string, volume DockerVolume, v Import) {
 	v.Name = volume.Name
 	v.Path = volume.Mountpoint
 	v.Bytes = volume.Bytes
 	v.Length = volume.Length
-	if p.resumesIn(dockerproject.InStarting) {
-		p.addStartedImport(source, v)
-		return
-	}
+	v.View = true
+	v.Copied = !v.destination(volume).Renamable
+	v.Mirror = v.Claim != "" && p.getsMirror(in, v)
 
-	p.addMount(v.Service, source, "is copied into a volume (%s)", bytesize.Decimal(v.Bytes))
+	p.addMount(v.Service, source, "%s", v.outcome())
 	if p.imports(v.Name) {
 		return
 	}
 	if volume.Disk.MountPoint {
-		p.refuse("mount that disk outside Docker's directory, and bind-mount it", "the %s is the mount point %s, which a fallback could not replace", source, v.Path)
-	}
-	if p.resumesIn(dockerproject.InImporting) { // in any other phase, a Pod may have written to the claim
-		v.Fingerprint = p.recorded(v.Claim).Fingerprint
+		p.refuse("mount that disk outside Docker's directory, and bind-mount it", "the %s is the mount point %s, which cannot be renamed", source, v.Path)
 	}
 
-	const gibibyte, nearlyFullPercent = 1 << 30, 80
-	size, isDefault := p.claimSize(cmp.Or(v.ReplicaOf, v.Claim))
-	switch {
-	case isDefault && v.Bytes > size/100*nearlyFullPercent:
-		v.Size = (v.Bytes*3/2/gibibyte + 1) * gibibyte
-	case v.Bytes > size:
-		p.refuse("set a larger size in its x-skein", "the %s has %s, but the file limits it to %s", source, bytesize.Decimal(v.Bytes), bytesize.Decimal(size))
+	p.checkOtherContainers(in, v)
+	if v.Claim != "" {
+		v.Size = p.neededSize(source, v)
 	}
 	p.Imports = append(p.Imports, v)
 }
 
-// addStartedImport plans a volume of a project that skein has had, and that therefore gets no further copy.
-func (p *Project) addStartedImport(source string, v Import) {
-	if !p.recorded(v.Claim).Imported || !p.hasClaim(v.Claim) {
-		p.refuse("", "skein lacks the data of the %s, and cannot copy it after the start", source)
+func (v Import) destination(volume DockerVolume) Destination {
+	if v.Shared != "" {
+		return volume.Shared
 	}
-
-	p.addMount(v.Service, source, "has been copied into a volume")
-	if !p.imports(v.Name) {
-		p.Imports = append(p.Imports, v)
-	}
+	return volume.Own
 }
 
-// resumesIn reports whether the project's record is that of a move that was interrupted in a phase.
-func (p *Project) resumesIn(phase dockerproject.Phase) bool {
-	return p.Record != nil && p.Record.Phase == phase
+func (v Import) outcome() string {
+	into := "a volume"
+	if v.Shared != "" {
+		into = v.Shared + ", which the projects share"
+	}
+
+	text := "is renamed into " + into
+	if v.Copied {
+		text = "is copied into " + into + ", on another file system"
+	}
+	if v.Mirror {
+		text += ", and then mirrored"
+	}
+	return text + " (" + bytesize.Decimal(v.Bytes) + ")"
 }
 
-// recorded returns the record's entry for a claim, or the zero value.
-func (p *Project) recorded(claim string) dockerproject.Volume {
-	if i := slices.IndexFunc(p.Record.Volumes, func(v dockerproject.Volume) bool { return v.Claim == claim }); i >= 0 {
-		return p.Record.Volumes[i]
+// neededSize returns Import.Size.
+func (p *Project) neededSize(source string, v Import) int64 {
+	const gibibyte, nearlyFullPercent = 1 << 30, 80
+	size, isDefault := p.claimSize(cmp.Or(v.ReplicaOf, v.Claim))
+	switch {
+	case isDefault && v.Bytes > size/100*nearlyFullPercent:
+		return (v.Bytes*3/2/gibibyte + 1) * gibibyte
+	case v.Bytes > size:
+		p.refuse("set a larger size in its x-skein", "the %s has %s, but the file limits it to %s", source, bytesize.Decimal(v.Bytes), bytesize.Decimal(size))
 	}
-	return dockerproject.Volume{}
+	return 0
 }
 
 func (p *Project) hasClaim(name string) bool {

@@ -12,6 +12,7 @@ import (
 	"github.com/skein-dev/skein/internal/docker/dockerengine"
 	"github.com/skein-dev/skein/internal/docker/dockerproject"
 	"github.com/skein-dev/skein/internal/project/composenet"
+	"github.com/skein-dev/skein/internal/project/inplace"
 )
 
 // Input is the state of Docker, of the files and of the cluster.
@@ -31,7 +32,10 @@ type Input struct {
 	HostPaths map[string]HostPath // at least the directories and bind mounts of the candidates, and Writable
 	Writable  []string            // the paths to which the candidates and the node's projects in place can write
 
-	Disk       volumeswap.Disk // of skein's volumes; its Size is 0 if it is unknown
+	Disk volumeswap.Disk // of skein's volumes; its Size is 0 if it is unknown
+	// MirrorsByDefault means that a new claim would get a mirror on another node.
+	MirrorsByDefault bool
+
 	TakenPorts []TakenPort
 	Firewall   Firewall
 	Proxies    []string // the namespaces that already have the discovery socket
@@ -57,6 +61,17 @@ type DockerVolume struct {
 	Length int64 // of its files, including their holes
 	Empty  bool
 	Disk   volumeswap.Disk // to which a fallback writes
+
+	// Own and Shared are its destinations if one project writes to it, and if several do.
+	Own, Shared Destination
+}
+
+// A Destination is a place for a volume in skein.
+type Destination struct {
+	Path      string // known only for a shared volume
+	Exists    bool
+	Renamable bool
+	Disk      volumeswap.Disk
 }
 
 // A TakenPort is a port that the cluster cannot publish for a project.
@@ -77,7 +92,6 @@ type Plan struct {
 	Blocked []*Project // they stay in Docker
 	Grants  []Grant
 	Broken  []string // the connections and routes that the move breaks
-	Stale   []string // the mounts through which containers will read stale volumes
 	Staying []string // the other containers that run
 }
 
@@ -93,9 +107,12 @@ type Project struct {
 	*Candidate
 	Mounts  []Mount
 	Imports []Import
-	Scale   map[string]int // the services whose replicas differ from the file
-	Ports   []string
-	Hosts   []string // see dockerproject.Spec
+	// SharedVolumes is nil if an interrupted move has stored them.
+	SharedVolumes []inplace.SharedVolume
+
+	Scale map[string]int // the services whose replicas differ from the file
+	Ports []string
+	Hosts []string // see dockerproject.Spec
 
 	Restricted []composenet.Port // see composenet.Origin
 	Relayed    bool
@@ -107,7 +124,7 @@ type Project struct {
 // A Mount describes what happens to a mount.
 type Mount struct{ Service, Source, Outcome string }
 
-// An Import is a volume of Docker that is copied into a claim.
+// An Import is a volume of Docker that skein takes.
 type Import struct {
 	dockerproject.Volume
 	Bytes  int64
@@ -139,6 +156,9 @@ func New(in *Input) *Plan {
 	checkRoom(in, projects)
 	checkFallbackRoom(in, projects)
 	holdBackClients(in, projects)
+	for holdBackWriters(in, projects) {
+		holdBackClients(in, projects)
+	}
 
 	p := &Plan{Node: in.Node}
 	var moving []*Project
@@ -153,7 +173,6 @@ func New(in *Input) *Plan {
 	p.Groups = group(in.Node, moving)
 	p.Grants = grants(in, moving)
 	p.describeRest(in, moving)
-	p.describeStaleMounts(in, moving)
 	for _, g := range p.Groups {
 		for _, project := range g.Projects {
 			project.planHosts(in, g)

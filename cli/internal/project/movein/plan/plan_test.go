@@ -54,9 +54,9 @@ func TestPlanOfAnOrdinaryServer(t *testing.T) {
 	wantImports := []Import{
 		{Bytes: 8 << 10, Volume: dockerproject.Volume{
 			Claim: projectOf(t, p, "shop").claimOf("anonymous:cache:/data"), Name: cacheVolume, Path: "/var/lib/docker/volumes/" + cacheVolume + "/_data",
-			Service: "cache", Target: "/data", Anonymous: true,
+			Service: "cache", Target: "/data", Anonymous: true, View: true,
 		}},
-		{Bytes: 3 << 20, Volume: dockerproject.Volume{Claim: "uploads", Name: "shop_uploads", Path: "/var/lib/docker/volumes/shop_uploads/_data", Service: "web", Target: "/uploads"}},
+		{Bytes: 3 << 20, Volume: dockerproject.Volume{Claim: "uploads", Name: "shop_uploads", Path: "/var/lib/docker/volumes/shop_uploads/_data", Service: "web", Target: "/uploads", View: true}},
 	}
 	if diff := cmp.Diff(wantImports, projectOf(t, p, "shop").Imports); diff != "" {
 		t.Error(diff)
@@ -68,7 +68,7 @@ func TestPlanOfAnOrdinaryServer(t *testing.T) {
 	expectText(t, p,
 		"web /srv/media stays in place, read-only", "published ports: 8081",
 		"traefik /var/run/docker.sock becomes the read-only discovery socket",
-		"db ./pgdata stays in place", "web volume shop_uploads is copied", "cache anonymous volume /data is copied",
+		"db ./pgdata stays in place", "web volume shop_uploads is renamed", "cache anonymous volume /data is renamed",
 		"proxy and shop are connected", "stops any container of these projects", "can destroy a database",
 	)
 	if got := p.Question(); got != "Move blog, proxy and shop to skein?" {
@@ -199,52 +199,13 @@ func TestPlan(t *testing.T) {
 			},
 			groups: all, texts: []string{"db /srv/media stays in place"},
 		},
-		"a volume of two projects": {
-			change: func(s *server) {
-				s.files["blog"] = strings.Replace(blogFile, `"/srv/media:/media:ro"`, `"/srv/media:/media:ro", "shop_uploads:/u"`, 1) + "volumes: {shop_uploads: {external: true}}\n"
-				s.mountVolume(s.container("blog-web-1"), "shop_uploads", "/u", 1)
-			},
-			groups: "proxy", texts: []string{"shop_uploads is shared with web of project blog", "shop_uploads is shared with web of project shop"},
-		},
-		"a shared volume of a service without a container": {
-			change: func(s *server) {
-				s.files["blog"] += "  sync: {image: 'app:1', volumes: ['shop_uploads:/u']}\nvolumes: {shop_uploads: {external: true}}\n"
-				s.container("shop-web-1").Mounts = nil
-				s.container("shop-web-1").State.Running = false
-			},
-			groups: "proxy", texts: []string{"shop_uploads is shared with project blog", "copy /var/lib/docker/volumes/shop_uploads/_data to a new host directory"},
-		},
-		"a volume that has moved with another project": {
-			change: func(s *server) {
-				s.record("wiki", dockerproject.Moved).Volumes = []dockerproject.Volume{{Name: "shop_uploads"}}
-			},
-			groups: withoutShop, texts: []string{"shop_uploads is stale, because it has moved to skein with project wiki", "skein down --to-docker -p wiki"},
-		},
-		"a volume that has returned with another project": {
-			change: func(s *server) {
-				s.record("wiki", dockerproject.Returned).Volumes = []dockerproject.Volume{{Name: "shop_uploads"}}
-			},
-			groups: all,
-		},
-		"a volume that is mounted by its path": {
-			change: func(s *server) {
-				s.run("ftp").Mounts = []dockerengine.Mount{{Type: "bind", Source: "/var/lib/docker/volumes/shop_uploads/_data/new"}}
-			},
-			groups: withoutShop, texts: []string{"shop_uploads is shared with the container ftp"},
-		},
-		"a backup of all volumes": {
-			change: func(s *server) {
-				s.run("borg").Mounts = []dockerengine.Mount{{Type: "bind", Source: "/var/lib/docker/volumes"}}
-			},
-			groups: all, texts: []string{"warning: the container borg mounts /var/lib/docker/volumes, where the volumes of moved projects are stale"},
-		},
 		"a volume that is a mount point": {
 			change: func(s *server) {
 				v := s.Volumes["shop_uploads"]
 				v.Disk.MountPoint = true
 				s.Volumes["shop_uploads"] = v
 			},
-			groups: withoutShop, texts: []string{"which a fallback could not replace"},
+			groups: withoutShop, texts: []string{"which cannot be renamed"},
 		},
 		"a renamed directory": {
 			change: func(s *server) { s.HostPaths = map[string]HostPath{s.root + "/shop/pgdata": {Missing: true}} },
@@ -278,6 +239,7 @@ func TestPlan(t *testing.T) {
 		"a full disk of Docker": {
 			change: func(s *server) {
 				v := s.Volumes["shop_uploads"]
+				v.Own.Renamable = false
 				v.Disk.Device = 2
 				v.Disk.Free = 1 << 20
 				s.Volumes["shop_uploads"] = v
@@ -291,18 +253,6 @@ func TestPlan(t *testing.T) {
 				delete(s.Volumes, "shop_uploads")
 			},
 			groups: all, texts: []string{"volume shop_uploads keeps its claim in skein"},
-		},
-		"a volume that a backup container reads": {
-			change: func(s *server) { s.mountVolume(s.run("backup"), "shop_uploads", "/v", 1) },
-			groups: withoutShop, texts: []string{"shop_uploads is shared with the container backup"},
-		},
-		"a volume that a stopped container has": {
-			change: func(s *server) {
-				c := s.run("backup")
-				c.State.Running = false
-				s.mountVolume(c, "shop_uploads", "/v", 1)
-			},
-			groups: all, texts: []string{"the container backup is stopped, and will see stale data"},
 		},
 		"an external volume on NFS": {
 			change: func(s *server) {
@@ -337,11 +287,11 @@ func TestPlan(t *testing.T) {
 				s.mountVolume(db, "shop_uploads", "/var/lib/postgresql", 1)
 				s.mountVolume(db, strings.Repeat("d", 64), "/var/lib/postgresql/data", 40<<20)
 			},
-			groups: all, texts: []string{"db anonymous volume /var/lib/postgresql/data is copied"},
+			groups: all, texts: []string{"db anonymous volume /var/lib/postgresql/data is renamed"},
 		},
 		"a stopped service": {
 			change: func(s *server) { s.container("shop-cache-1").State.Running = false },
-			groups: all, texts: []string{"cache does not run in Docker, and stays stopped", "cache anonymous volume /data is copied"}, scale: map[string]int{"cache": 0},
+			groups: all, texts: []string{"cache does not run in Docker, and stays stopped", "cache anonymous volume /data is renamed"}, scale: map[string]int{"cache": 0},
 		},
 		"a stopped dependency": {
 			change: func(s *server) { s.container("shop-db-1").State.Running = false },
@@ -377,7 +327,7 @@ func TestPlan(t *testing.T) {
 				s.edit("shop", "uploads: {}", "uploads: {}\n  dumps: {}")
 				s.mountVolume(&dockerengine.Container{}, "shop_dumps", "/d", 1)
 			},
-			groups: all, texts: []string{"cache anonymous volume /data is copied", "the volume shop_dumps stays in Docker, because debugger is inactive"},
+			groups: all, texts: []string{"cache anonymous volume /data is renamed", "the volume shop_dumps stays in Docker, because debugger is inactive"},
 		},
 		"Watchtower": {
 			change: func(s *server) {
@@ -426,9 +376,21 @@ func TestPlan(t *testing.T) {
 			},
 			groups: "proxy+shop", texts: []string{"skein opens port 8081 of web on every node, but service/a uses it"},
 		},
-		"a volume that does not fit": {
-			change: func(s *server) { s.mountVolume(&dockerengine.Container{}, "shop_uploads", "/uploads", 30<<30) },
-			groups: withoutShop, texts: []string{"its images and volumes need 6", "before the disk is 90% full"},
+		"a volume that fills most of the disk": {
+			change: func(s *server) {
+				s.Disk.Free = 25 << 30
+				s.editVolume("shop_uploads", func(v *DockerVolume) { v.Bytes = 75 << 30 })
+			},
+			groups: all, texts: []string{"volume shop_uploads is renamed into a volume (80.5GB)"},
+		},
+		"a copy that does not fit": {
+			change: func(s *server) {
+				s.editVolume("shop_uploads", func(v *DockerVolume) {
+					v.Own.Renamable = false
+					v.Bytes = 55 << 30
+				})
+			},
+			groups: withoutShop, texts: []string{"its images and volumes need 59", "before the disk is 90% full"},
 		},
 		"a full disk": {
 			change: func(s *server) { s.Disk.Free = 1 << 20 },
@@ -526,7 +488,7 @@ func TestLaterProjectIsListedByTheProxyThatHasMoved(t *testing.T) {
 	}
 }
 
-func TestSocketOfAMonitorListsNoUnconnectedProject(t *testing.T) {
+func TestSocketOfAMonitorListsAllProjects(t *testing.T) {
 	t.Parallel()
 	s := newServer(t)
 	s.files["uptime_kuma"] = "services: {kuma: {image: kuma, volumes: ['/var/run/docker.sock:/var/run/docker.sock:ro']}}"
@@ -534,7 +496,7 @@ func TestSocketOfAMonitorListsNoUnconnectedProject(t *testing.T) {
 	s.start("uptime_kuma", "kuma", "kuma", "uptime_kuma_default").Mounts = socket
 
 	p := s.plan(t)
-	want := []Grant{{Proxy: "proxy", Listed: []string{"shop"}}, {Proxy: "uptime-kuma"}}
+	want := []Grant{{Proxy: "proxy", Listed: []string{"shop"}}, {Proxy: "uptime-kuma", Listed: []string{"proxy", "shop"}}}
 	if diff := cmp.Diff(want, p.Grants, cmpopts.EquateEmpty()); diff != "" {
 		t.Error(diff)
 	}
@@ -558,30 +520,28 @@ func TestProxyGetsTheHostsOfItsDefaultRule(t *testing.T) {
 	expectText(t, newPlan("Host(`{{ unknown .Name }}`)"), "does not cover the sites of Traefik's default rule")
 }
 
-func TestOnlyAnInterruptedCopyTrustsAFingerprint(t *testing.T) {
+func TestMoveOfAnEarlierVersionDoesNotContinueWithoutItsVolumes(t *testing.T) {
 	t.Parallel()
-	for phase, want := range map[dockerproject.Phase]string{dockerproject.InImporting: "copied", dockerproject.InStopping: "", dockerproject.Returned: ""} {
-		s := newServer(t)
-		s.record("shop", phase, "shop").Volumes = []dockerproject.Volume{{Claim: "uploads", Fingerprint: "copied"}}
+	s := newServer(t)
+	r := s.record("shop", dockerproject.InImporting, "shop")
+	s.stopForMove(r)
+	r.Attempt = ""
 
-		if got := projectOf(t, s.plan(t), "shop").Imports[1].Fingerprint; got != want {
-			t.Errorf("in phase %s, the fingerprint is %q, want %q", phase, got, want)
-		}
-	}
+	expectText(t, s.plan(t), "an earlier version of skein has begun the move", "Docker gets it back")
 }
 
-func TestServiceDoesNotStartOnAVolumeThatWasNotCopied(t *testing.T) {
+func TestServiceDoesNotStartOnAVolumeThatWasNotTaken(t *testing.T) {
 	t.Parallel()
 	s := newServer(t)
 	r := s.record("shop", dockerproject.InStarting, "shop")
-	r.Volumes = []dockerproject.Volume{{Claim: "uploads", Imported: true}}
-	s.existing["shop"] = []string{"persistentvolumeclaim/uploads"}
 	s.stopForMove(r)
+	r.Volumes = []dockerproject.Volume{{Claim: "uploads", Name: "shop_uploads", Imported: true}}
+	s.existing["shop"] = []string{"persistentvolumeclaim/uploads"}
 
 	p := s.plan(t)
 	expectText(t, p, "skein lacks the data of the anonymous volume /data")
 	if shop := projectOf(t, p, "shop"); len(shop.Problems) != 1 {
-		t.Errorf("the copied volume is a problem too: %v", shop.Problems)
+		t.Errorf("the taken volume is a problem too: %v", shop.Problems)
 	}
 }
 

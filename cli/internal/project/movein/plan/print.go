@@ -3,18 +3,18 @@ package plan
 import (
 	"fmt"
 	"io"
-	"slices"
 	"strings"
 	"text/tabwriter"
 
 	"github.com/skein-dev/skein/cli/internal/project/proxies"
 	"github.com/skein-dev/skein/cli/internal/textutil"
 	"github.com/skein-dev/skein/internal/docker/dockerproject"
+	"github.com/skein-dev/skein/internal/project/discovery"
 )
 
-const switchText = `skein takes the images that Docker runs, so nothing is upgraded. It then stops the containers, copies the volumes,
+const switchText = `skein takes the images that Docker runs, so nothing is upgraded. It then stops the containers, takes the volumes,
 starts the services and checks them. If the check fails, Docker gets the projects back with their newest data.
-Nothing of Docker's is deleted, but its volumes become stale, so a backup of them saves old data. Files that a container wrote outside its mounts do not move.`
+Each volume stays readable in its old place, so your own backups keep saving its live data.`
 
 const guardText = `Afterwards, skein stops any container of these projects that Docker starts, and notifies you. Until it is stopped, such a
 container can write to the same directories, which can destroy a database. It is not stopped while skein's agent is down,
@@ -120,13 +120,15 @@ func (p *Plan) printConsequences(out io.Writer) {
 	for _, g := range p.Grants {
 		fmt.Fprintf(out, "  %s\n", proxies.Consequence(g.Proxy, g.Listed))
 	}
+	for _, namespace := range p.LogReaders() {
+		fmt.Fprintf(out, "  %s\n", discovery.LogsConsequence(namespace))
+	}
 	fmt.Fprintf(out, "\n%s\n\n", unwrap(guardText))
 
-	warnings := slices.Concat(p.Stale, p.Broken)
-	for _, text := range warnings {
+	for _, text := range p.Broken {
 		fmt.Fprintf(out, "warning: %s\n", text)
 	}
-	if len(warnings) > 0 {
+	if len(p.Broken) > 0 {
 		fmt.Fprintln(out)
 	}
 }

@@ -9,8 +9,8 @@ import (
 
 const freeSpaceHint = `free some space; "docker system df" shows what Docker could delete`
 
-// checkRoom refuses the projects that do not fit on the disk. An image is stored packed and unpacked,
-// and a fallback copies each volume again.
+// checkRoom refuses the projects that do not fit on the disk. An image is stored packed and unpacked.
+// A renamed volume needs no room.
 func checkRoom(in *Input, projects []*Project) {
 	if in.Disk.Size == 0 {
 		return
@@ -25,7 +25,7 @@ func checkRoom(in *Input, projects []*Project) {
 
 		var needed int64
 		for _, v := range p.Imports {
-			needed += 2 * v.Bytes
+			needed += v.room(in)
 		}
 		images := map[string]bool{}
 		for _, c := range p.Containers {
@@ -47,8 +47,18 @@ func checkRoom(in *Input, projects []*Project) {
 	}
 }
 
-// checkFallbackRoom refuses the projects whose volumes do not fit a second time on Docker's disks, which
-// need not be skein's.
+// room returns the bytes that a volume needs on the disk of skein's volumes.
+func (v Import) room(in *Input) (bytes int64) {
+	if v.Copied && v.destination(in.Volumes[v.Name]).Disk.Device == in.Disk.Device {
+		bytes += v.Bytes
+	}
+	if v.Mirror {
+		bytes += v.Bytes
+	}
+	return bytes
+}
+
+// checkFallbackRoom refuses the projects whose copied volumes do not fit a second time on Docker's disks.
 func checkFallbackRoom(in *Input, projects []*Project) {
 	reserved := map[uint64]int64{} // by device
 	for _, p := range projects {
@@ -58,6 +68,9 @@ func checkFallbackRoom(in *Input, projects []*Project) {
 
 		needed := maps.Clone(reserved)
 		for _, v := range p.Imports {
+			if !v.Copied {
+				continue
+			}
 			disk := in.Volumes[v.Name].Disk
 			needed[disk.Device] += v.Bytes
 			if needed[disk.Device] > disk.Free {

@@ -134,7 +134,17 @@ func (s *server) run(name string, networks ...string) *dockerengine.Container {
 func (s *server) mountVolume(c *dockerengine.Container, name, target string, bytes int64) {
 	path := "/var/lib/docker/volumes/" + name + "/_data"
 	c.Mounts = append(c.Mounts, dockerengine.Mount{Type: mount.TypeVolume, Name: name, Source: path, Destination: target, RW: true})
-	s.Volumes[name] = DockerVolume{Volume: dockerengine.Volume{Name: name, Driver: "local", Mountpoint: path}, Bytes: bytes, Empty: bytes == 0, Disk: volumeswap.Disk{Free: 60 << 30}}
+	s.Volumes[name] = DockerVolume{
+		Volume: dockerengine.Volume{Name: name, Driver: "local", Mountpoint: path}, Bytes: bytes, Empty: bytes == 0, Disk: volumeswap.Disk{Free: 60 << 30},
+		Own: Destination{Renamable: true}, Shared: Destination{Renamable: true, Path: "/var/lib/skein-shared/" + name + "/data"},
+	}
+}
+
+// editVolume changes what the survey has found out about a volume.
+func (s *server) editVolume(name string, edit func(*DockerVolume)) {
+	v := s.Volumes[name]
+	edit(&v)
+	s.Volumes[name] = v
 }
 
 func (s *server) container(name string) *dockerengine.Container {
@@ -158,14 +168,25 @@ func (s *server) record(project string, phase dockerproject.Phase, group ...stri
 	return r
 }
 
-// stopForMove stops the containers of a project, and records that they ran.
+// stopForMove stops the containers of a project, and records them and their volumes.
 func (s *server) stopForMove(r *dockerproject.Project) {
+	r.Attempt = "1"
 	for _, c := range s.Containers {
 		if dockerengine.Project(c) == r.Name {
 			r.Containers = append(r.Containers, dockerproject.Container{ID: c.ID, Name: c.Name, Running: c.State.Running})
 			c.State.Running = false
+			r.Volumes = append(r.Volumes, volumesOf(c)...)
 		}
 	}
+}
+
+func volumesOf(c dockerengine.Container) (volumes []dockerproject.Volume) {
+	for _, m := range c.Mounts {
+		if m.Type == mount.TypeVolume {
+			volumes = append(volumes, dockerproject.Volume{Name: m.Name, Service: dockerengine.Service(c), Target: m.Destination})
+		}
+	}
+	return volumes
 }
 
 // defaultBindings returns the addresses on which Docker publishes ports by default.
