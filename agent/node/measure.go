@@ -44,6 +44,7 @@ func (w *podWorker) measure(ctx context.Context, pod *corev1.Pod, statuses []con
 	m := measurement{w: w, ctx: ctx, pod: pod}
 	if why := m.exceededLimit(statuses); why != "" && ctx.Err() == nil {
 		w.evict(pod, why)
+		w.discardLayers(ctx, pod)
 	}
 	return now.Add(measureInterval)
 }
@@ -71,7 +72,7 @@ func (m measurement) exceededLimit(statuses []container.Status) string {
 		if len(attempts) == 0 {
 			continue
 		}
-		used, over := m.container(attempts[0].ID, rootKey(m.pod, attempts[0].ID, attempts[0].Labels[labelImage]))
+		used, over := m.container(attempts[0])
 		switch {
 		case !has:
 		case over:
@@ -107,10 +108,10 @@ func (m measurement) volume(v *corev1.Volume) (used int64, why string) {
 }
 
 // container measures what a container has written outside its volumes.
-func (m measurement) container(id container.ID, root string) (used int64, over bool) {
-	used, over, err := m.w.node.cfg.Images.Used(m.ctx, root, maxEntries)
+func (m measurement) container(attempt container.Status) (used int64, over bool) {
+	used, over, err := m.w.node.rootUsage(m.ctx, m.pod, attempt)
 	if err != nil && m.ctx.Err() == nil {
-		m.w.log.Warn("cannot measure container disk usage", "container", id.String(), "err", err)
+		m.w.log.Warn("cannot measure container disk usage", "container", attempt.ID.String(), "err", err)
 	}
 	return used, over
 }

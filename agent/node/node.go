@@ -21,6 +21,7 @@ import (
 	"github.com/skein-dev/skein/agent/node/hostdata"
 	"github.com/skein-dev/skein/agent/node/imagegc"
 	"github.com/skein-dev/skein/agent/node/imagepull"
+	"github.com/skein-dev/skein/agent/node/layers"
 	"github.com/skein-dev/skein/agent/node/overlays"
 	"github.com/skein-dev/skein/agent/node/podip"
 	"github.com/skein-dev/skein/agent/node/report"
@@ -28,6 +29,7 @@ import (
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/consensus/state"
 	"github.com/skein-dev/skein/internal/signals/notify"
+	"github.com/skein-dev/skein/internal/storage/layerstore"
 	"github.com/skein-dev/skein/runtime/container"
 	"github.com/skein-dev/skein/runtime/disk"
 	"github.com/skein-dev/skein/runtime/image"
@@ -131,6 +133,7 @@ type Config struct {
 	LogArchive      LogArchive               // if nil, logs are deleted with their containers
 	Records         string                   // directory for Pod records; if empty, they are kept in memory
 	HostData        string                   // file for the records of host paths; if empty, they are kept in memory
+	Layers          layerstore.Store         // if it has no directory, the files of a Compose service end with its Pod
 	CheckHostMount  func(path string) error  // refuses a host path that is being restored; may be nil
 	Reverts         Reverts                  // may be nil
 	Logger          *slog.Logger
@@ -157,6 +160,7 @@ type Node struct {
 	volumeMeter  *usage.VolumeMeter
 	volumeImages volumeImages
 	overlays     *overlays.Manager
+	layers       *layers.Manager
 
 	records       *records
 	interruptions *interruptions // wraps the configured driver
@@ -226,6 +230,7 @@ func New(cfg Config) *Node {
 	n.podConfig = containerspec.NewPodConfig(cfg.Volumes, n.log)
 	overlayStore, _ := cfg.Volumes.(overlays.Store)
 	n.overlays = overlays.New(overlayStore, cfg.Replica, n.log)
+	n.layers = &layers.Manager{Store: cfg.Layers, Now: cfg.Now, UseBy: n.layerUse}
 	return n
 }
 
@@ -244,6 +249,7 @@ func (n *Node) Run(ctx context.Context) error {
 	group.Go(func() error { return n.sweepDeletedVolumes(ctx) })
 	group.Go(func() error { return n.writeLogFiles(ctx) })
 	group.Go(func() error { return n.overlays.Run(ctx) })
+	group.Go(func() error { return n.maintainLayers(ctx) })
 	n.wg.Go(func() { n.resumeAfterCopy(ctx) })
 	return group.Wait()
 }

@@ -25,7 +25,7 @@ func rootKey(pod *corev1.Pod, id container.ID, digest string) string {
 
 // sharedRootKey returns the key of the root file system that is shared by all attempts of a
 // container that use the same image. This root file system is released when the Pod is removed, not
-// when an attempt is removed.
+// when an attempt is removed. A layer takes the place of its upper directory; see withLayer.
 func sharedRootKey(id container.ID, digest string) string {
 	return id.Pod + "." + id.Name + "." + digest
 }

@@ -114,7 +114,7 @@ func (w *podWorker) prepare(ctx context.Context, pod *corev1.Pod, m containerspe
 		delete(w.waitingReasons, c.Name)
 		return action{}
 	}
-	if at := w.leaseRetryTime(pod, c, now); !at.IsZero() {
+	if at := w.leaseRetryTime(ctx, pod, c, digest, now); !at.IsZero() {
 		return action{at: at}
 	}
 	delete(w.pulls, c.Name) // resolve again on restart: the tag may have moved
@@ -138,10 +138,10 @@ func (w *podWorker) reserveEarly(pod *corev1.Pod) bool {
 
 // leaseRetryTime returns when to check again for a Pod that is waiting for its lease or for a
 // volume, or zero if the Pod may start. If the wait is long, the Pod gives up its start slot.
-func (w *podWorker) leaseRetryTime(pod *corev1.Pod, c *corev1.Container, now time.Time) time.Time {
+func (w *podWorker) leaseRetryTime(ctx context.Context, pod *corev1.Pod, c *corev1.Container, digest string, now time.Time) time.Time {
 	waiting := &waitingReason{"WaitingForLease", "no leader with a quorum has granted this Pod's lease yet"}
 	leased := w.node.leases.mayStart(pod)
-	if err := cmp.Or(w.node.mirrorsReady(pod), w.node.predecessorsStopped(pod)); err != nil {
+	if err := cmp.Or(w.node.mirrorsReady(pod), w.node.predecessorsStopped(pod), w.node.layerIsFree(ctx, pod, c.Name, digest)); err != nil {
 		waiting = &waitingReason{reasonVolume, err.Error()}
 	} else if leased {
 		w.leaseWaitStart = time.Time{}
@@ -338,6 +338,9 @@ func (w *podWorker) startOnce(ctx context.Context, pod *corev1.Pod, c *corev1.Co
 	start := time.Now()
 	if spec.RootFS, err = w.node.cfg.Images.Mounts(ctx, rootKey(pod, spec.ID, digest), digest); err != nil {
 		return "CreateContainerError", fmt.Errorf("unpack image %s: %w", c.Image, err)
+	}
+	if spec.RootFS, err = w.withLayer(ctx, pod, c.Name, digest, spec.RootFS); err != nil {
+		return "CreateContainerError", err
 	}
 	if err := w.node.recordImage(ctx, pod, &spec); err != nil {
 		return "CreateContainerError", err

@@ -39,7 +39,7 @@ var (
 		batchv1.JobNameLabel, batchv1.ControllerUidLabel, batchv1.JobCompletionIndexAnnotation,
 	}
 	controllerAnnotations = []string{
-		object.AnnotationExclusive, object.AnnotationImages, kind.AnnotationReplacedPod, mountopts.AnnotationReplica,
+		object.AnnotationExclusive, object.AnnotationImages, kind.AnnotationReplacedPod, mountopts.AnnotationReplica, mountopts.AnnotationLayerOwner,
 		batchv1.JobCompletionIndexAnnotation, batchv1.JobIndexFailureCountAnnotation,
 		batch.AnnotationScheduledAt, batch.AnnotationExtraRun,
 	}

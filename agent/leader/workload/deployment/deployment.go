@@ -36,6 +36,7 @@ type Controller struct {
 	stages      map[string]stage                // rollout progress, by Deployment UID
 	sizes       map[string]size                 // by Deployment UID
 	pulled      map[string]*core.NextPull       // last completed pull, by Deployment UID; see preferPulled
+	layerNodes  map[string]map[string]int       // replicas by node, by Deployment UID; see rememberLayers
 	adopted     map[state.Key]*adoptedSet       // ReplicaSets that Deployments control
 	trials      workload.Trials
 	config      configIndex
@@ -160,6 +161,7 @@ func (d *Controller) rollout(key state.Key, gone map[state.Key]bool, now time.Ti
 	}
 
 	e.load(gone)
+	e.rememberLayers()
 	if recorded, err := e.recordPorts(); err != nil || recorded {
 		return e, err
 	}

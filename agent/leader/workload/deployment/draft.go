@@ -28,6 +28,7 @@ func (e *rollout) draft(rev *object.Revision, n int) newPods {
 	for i := range drafts {
 		drafts[i] = NewPod(rev, e.Random(), e.UID(), e.now)
 		object.MarkRestarted(drafts[i], e.d)
+		e.assignLayerOwner(drafts[i])
 		e.Cache.SetLimits(drafts[i])
 		e.ApplyAccount(drafts[i], e.d)
 	}
@@ -36,6 +37,7 @@ func (e *rollout) draft(rev *object.Revision, n int) newPods {
 	e.assignReplicaClaims(drafts)
 	e.recordReplaced(drafts)
 	out := newPods{rev: rev, pods: make([]*corev1.Pod, 0, n), requests: make([]scheduling.Pod, 0, n)}
+	withLayers := e.freeLayers()
 	for _, draft := range drafts {
 		p := e.out.Admission.Pod(draft, e.d)
 		if p == nil {
@@ -50,6 +52,8 @@ func (e *rollout) draft(rev *object.Revision, n int) newPods {
 		request.Replacement = old != nil && old.Reason == string(corev1.DisruptionTarget)
 		if request.Replacement {
 			request = e.Cache.Steer(request, p.Namespace, old.Pod)
+		} else {
+			request, withLayers = e.steerToLayer(request, withLayers)
 		}
 		out.pods = append(out.pods, p)
 		out.requests = append(out.requests, request)

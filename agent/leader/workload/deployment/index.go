@@ -21,6 +21,7 @@ func (d *Controller) clear() {
 	d.config = newConfigs()
 	d.sizes = map[string]size{}
 	d.pulled = map[string]*core.NextPull{}
+	d.layerNodes = map[string]map[string]int{}
 	d.adopted = map[state.Key]*adoptedSet{}
 }
 
@@ -46,6 +47,7 @@ func (d *Controller) removeDeployment(uid string) {
 	delete(d.stages, uid)
 	delete(d.sizes, uid)
 	delete(d.pulled, uid)
+	delete(d.layerNodes, uid)
 	d.budgets.Release(key)
 	d.config.setReferences(key, nil)
 }
