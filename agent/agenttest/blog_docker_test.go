@@ -15,6 +15,7 @@ import (
 	"github.com/skein-dev/skein/internal/docker/dockerengine"
 	"github.com/skein-dev/skein/internal/docker/dockerengine/enginetest"
 	"github.com/skein-dev/skein/internal/docker/dockerproject"
+	"github.com/skein-dev/skein/internal/docker/hostjobs"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 	"github.com/skein-dev/skein/runtime/container/containertest"
 )
@@ -38,7 +39,8 @@ func (dockerHost) DaemonPID() int                  { return 1 }
 func (dockerHost) HasSocket() bool                 { return true }
 func (h dockerHost) IsAlive(id string, _ int) bool { return h.engine.Get(id).State.Running }
 
-func (dockerHost) SetBootAddresses([]netip.Addr) error { return nil }
+func (dockerHost) SetBootAddresses([]netip.Addr) error    { return nil }
+func (dockerHost) Jobs([]hostjobs.Project) []hostjobs.Job { return nil }
 
 func (h dockerHost) Kill(id string, _ int) error {
 	h.engine.Edit(id, func(c *dockerengine.Container) { c.State.Running = false })

@@ -311,8 +311,12 @@ func (g *Guard) sendReport(ctx context.Context, p *dockerproject.Project) (ok bo
 			report.Failure = cmp.Or(report.Failure, f.text)
 		}
 	}
+	report.Jobs = g.jobs[p.Namespace]
+	if g.jobs == nil {
+		report.Jobs = p.Status.Jobs
+	}
 	g.mu.Unlock()
-	if !hasAdditions && report.Failure == p.Status.Failure {
+	if !hasAdditions && report.Failure == p.Status.Failure && slices.Equal(report.Jobs, p.Status.Jobs) {
 		return true
 	}
 

@@ -1,6 +1,6 @@
 // Package dockerguard keeps skein and a Docker engine from running the same project. It holds back the
 // Pods of a project that skein does not own, and stops Docker's containers of one that Docker does not. It
-// also keeps the networks that such projects have used in Docker.
+// also keeps the networks and the inert containers of such projects in Docker, and finds the host's jobs that use them.
 //
 // It decides from the node's local state, and so needs no leader. While no project of this node has
 // left Docker, it has no timer and no connection.
@@ -20,6 +20,7 @@ import (
 	"github.com/skein-dev/skein/consensus/state"
 	"github.com/skein-dev/skein/internal/docker/dockerengine"
 	"github.com/skein-dev/skein/internal/docker/dockerproject"
+	"github.com/skein-dev/skein/internal/docker/inert"
 	"github.com/skein-dev/skein/internal/project/composenet"
 	"github.com/skein-dev/skein/internal/signals/notify"
 )
@@ -53,6 +54,8 @@ type Config struct {
 	Replica Replica
 	Host    Host // if nil, the guard only holds back Pods
 
+	Originals inert.Store
+
 	// Runs reports whether a container of the namespace runs on this node. It returns true if in doubt.
 	Runs func(ctx context.Context, namespace string) bool
 	// Wake makes the Pods of a namespace call Check again.
@@ -71,6 +74,7 @@ type Guard struct {
 	created time.Time
 	sweepC  notify.Signal // the engine's files may show work
 	reportC notify.Signal
+	jobsC   notify.Signal
 	workers sync.WaitGroup
 
 	mu sync.Mutex
@@ -82,12 +86,14 @@ type Guard struct {
 	unsent    map[string]*dockerproject.Status
 	inspected map[string]target   // by UID
 	networks  []composenet.Docker // that the engine must have
+
+	jobs map[string][]dockerproject.Job // by namespace; nil before the first search
 }
 
 // New returns a Guard. Call Run to start it.
 func New(cfg Config) *Guard {
 	return &Guard{
-		cfg: cfg, log: cfg.Logger.With("component", "dockerguard"), created: time.Now(), sweepC: notify.New(), reportC: notify.New(),
+		cfg: cfg, log: cfg.Logger.With("component", "dockerguard"), created: time.Now(), sweepC: notify.New(), reportC: notify.New(), jobsC: notify.New(),
 		starts: map[string]int{}, actions: map[string]*action{}, failures: map[string]failure{},
 		unsent: map[string]*dockerproject.Status{}, inspected: map[string]target{},
 	}
@@ -212,6 +218,9 @@ func (g *Guard) Run(ctx context.Context) error {
 		return nil
 	}
 	g.workers.Go(func() { g.sendReports(ctx) })
+	if g.cfg.Host != nil {
+		g.workers.Go(func() { g.watchJobs(ctx) })
+	}
 
 	l := &loop{Guard: g, events: make(chan dockerengine.Event)}
 	defer l.disconnect()

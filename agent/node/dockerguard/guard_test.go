@@ -25,6 +25,7 @@ import (
 	"github.com/skein-dev/skein/internal/docker/dockerengine"
 	"github.com/skein-dev/skein/internal/docker/dockerengine/enginetest"
 	"github.com/skein-dev/skein/internal/docker/dockerproject"
+	"github.com/skein-dev/skein/internal/docker/hostjobs"
 	logv1 "github.com/skein-dev/skein/proto/log/v1"
 )
 
@@ -51,6 +52,7 @@ type world struct {
 	mu     sync.Mutex
 	record cluster.DockerProject
 	killed []string // without the daemon
+	jobs   []hostjobs.Job
 }
 
 func inWorld(t *testing.T, script func(*world)) {
@@ -119,6 +121,12 @@ func (w *world) Kill(id string, _ int) error {
 	defer w.mu.Unlock()
 	w.killed = append(w.killed, w.engine.Get(id).Name)
 	return nil
+}
+
+func (w *world) Jobs([]hostjobs.Project) []hostjobs.Job {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return w.jobs
 }
 
 func (w *world) Listeners(pid int) ([]netip.AddrPort, error) {

@@ -13,6 +13,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/skein-dev/skein/internal/docker/dockerengine"
+	"github.com/skein-dev/skein/internal/docker/hostjobs"
 	"github.com/skein-dev/skein/runtime/network"
 )
 
@@ -27,6 +28,9 @@ type Host interface {
 
 	// SetBootAddresses sets the addresses that the host has from its next boot on.
 	SetBootAddresses(addresses []netip.Addr) error
+
+	// Jobs returns the lines of the host's jobs that use some projects through Docker.
+	Jobs(projects []hostjobs.Project) []hostjobs.Job
 
 	// IsAlive reports whether a process belongs to the container with an ID.
 	IsAlive(id string, pid int) bool
@@ -55,6 +59,9 @@ func (l Local) HasSocket() bool {
 	_, err := os.Stat(l.Socket)
 	return err == nil
 }
+
+// Jobs implements Host.
+func (Local) Jobs(projects []hostjobs.Project) []hostjobs.Job { return hostjobs.Find("/", projects) }
 
 // IsAlive implements Host. The name of a container's cgroup has its ID, so a PID from an earlier boot
 // does not match.

@@ -43,6 +43,8 @@ type stream struct {
 	listed chan struct{}
 	// restore is signaled when the engine may lack a network.
 	restore notify.Signal
+	// replace is signaled when the inert containers may need a change.
+	replace notify.Signal
 }
 
 // ended returns a channel that is closed when the stream has ended. s may be nil.
@@ -96,6 +98,7 @@ func (l *loop) readRecords() {
 	l.guarded = guarded
 	l.dropUnguarded(guarded)
 	l.reportC.Notify() // a record may have a failure from an earlier agent
+	l.jobsC.Notify()
 
 	l.mustRead = true
 	if grown {
@@ -107,12 +110,16 @@ func (l *loop) readRecords() {
 }
 
 // isIdle reports whether the guard has no use for the engine. Only the loop writes l.networks.
-func (l *loop) isIdle() bool { return len(l.guarded) == 0 && len(l.networks) == 0 }
+func (l *loop) isIdle() bool {
+	hasInert := l.cfg.Host != nil && len(l.cfg.Originals.Namespaces()) > 0
+	return len(l.guarded) == 0 && len(l.networks) == 0 && !hasInert
+}
 
 // sync connects to a daemon that runs, and reads the engine's files if necessary. It returns the delay
 // until the next sync, or 0 if none is needed.
 func (l *loop) sync(ctx context.Context) time.Duration {
 	if l.isIdle() {
+		l.disconnect()
 		return 0
 	}
 
@@ -129,6 +136,9 @@ func (l *loop) sync(ctx context.Context) time.Duration {
 		l.sweep(ctx)
 	}
 
+	if l.stream != nil {
+		l.stream.replace.Notify()
+	}
 	if l.stream.client() == nil || failing {
 		return pollInterval
 	}
@@ -149,7 +159,7 @@ func (l *loop) sweep(ctx context.Context) {
 
 func (l *loop) connect(ctx context.Context, pid int) {
 	streamCtx, cancel := context.WithCancel(ctx)
-	s := &stream{engine: l.cfg.Host.Connect(), pid: pid, cancel: cancel, done: make(chan struct{}), listed: make(chan struct{}), restore: notify.New()}
+	s := &stream{engine: l.cfg.Host.Connect(), pid: pid, cancel: cancel, done: make(chan struct{}), listed: make(chan struct{}), restore: notify.New(), replace: notify.New()}
 	l.stream = s
 
 	since := l.cfg.Now() // precedes the list, so that no start is missed
@@ -163,6 +173,7 @@ func (l *loop) connect(ctx context.Context, pid int) {
 	projects := slices.Collect(maps.Values(l.guarded))
 	l.workers.Go(func() { l.list(ctx, streamCtx, s, projects) })
 	l.workers.Go(func() { l.restoreNetworks(streamCtx, s.engine, s.restore) })
+	l.workers.Go(func() { l.keepInert(streamCtx, s.engine, s.replace) })
 }
 
 // follow forwards the daemon's events until the stream ends.
