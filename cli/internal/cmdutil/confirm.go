@@ -2,6 +2,7 @@ package cmdutil
 
 import (
 	"bufio"
+	"context"
 	"fmt"
 	"strings"
 
@@ -28,7 +29,11 @@ func (s *Session) Ask(c *cli.Context, question string) (bool, error) {
 	if c.Bool("yes") {
 		return true, nil
 	}
+	return s.Prompt(c.Context, question)
+}
 
+// Prompt is like Ask, but ignores --yes.
+func (s *Session) Prompt(ctx context.Context, question string) (bool, error) {
 	fmt.Fprint(s.RawStderr, question+" [y/N] ")
 	answer := make(chan string, 1)
 	go func() {
@@ -36,8 +41,8 @@ func (s *Session) Ask(c *cli.Context, question string) (bool, error) {
 		answer <- strings.ToLower(strings.TrimSpace(line))
 	}()
 	select {
-	case <-c.Context.Done():
-		return false, c.Context.Err()
+	case <-ctx.Done():
+		return false, ctx.Err()
 	case text := <-answer:
 		return text == "y" || text == "yes", nil
 	}

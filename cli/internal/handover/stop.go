@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"slices"
-	"strings"
 	"time"
 
 	"golang.org/x/sync/errgroup"
@@ -86,7 +85,7 @@ func ignoreRemoved(err error) error {
 func (h *Host) Stop(ctx context.Context, containers []dockerengine.Container) (killed []string, _ error) {
 	withData := map[string]bool{}
 	for _, c := range containers {
-		withData[serviceOf(c)] = withData[serviceOf(c)] || hasData(c)
+		withData[serviceOf(c)] = withData[serviceOf(c)] || dockerengine.WritesData(c)
 	}
 
 	for _, services := range stopOrder(dependencies(containers), withData) {
@@ -102,7 +101,7 @@ func (h *Host) Stop(ctx context.Context, containers []dockerengine.Container) (k
 		err := group.Wait()
 
 		for i, c := range step {
-			if wasKilled[i] && hasData(c) {
+			if wasKilled[i] && dockerengine.WritesData(c) {
 				killed = append(killed, c.Name)
 				h.warnKilled("container " + c.Name)
 			}
@@ -116,13 +115,6 @@ func (h *Host) Stop(ctx context.Context, containers []dockerengine.Container) (k
 
 func (h *Host) warnKilled(subject string) {
 	h.Session.Warn([]string{subject + " did not stop in time and was killed, so any data that it had not saved is lost"})
-}
-
-// hasData reports whether a container can write to storage that outlives it.
-func hasData(c dockerengine.Container) bool {
-	return slices.ContainsFunc(c.Mounts, func(m dockerengine.Mount) bool {
-		return m.RW && m.Type != "tmpfs" && !strings.HasSuffix(m.Source, ".sock")
-	})
 }
 
 // errNoProcess means that the processes of a container cannot be examined.
@@ -164,7 +156,7 @@ func stopLimits(c dockerengine.Container) (grace, extension time.Duration) {
 		grace = maxGrace
 	}
 
-	if hasData(c) {
+	if dockerengine.WritesData(c) {
 		return max(grace, time.Second), stopExtension
 	}
 	return grace, 0

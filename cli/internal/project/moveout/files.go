@@ -91,7 +91,7 @@ func (c *command) describe(ctx context.Context, p *plan) error {
 		return c.load(ctx, p)
 	}
 
-	containers, err := c.Engine.ProjectContainers(ctx, cmp.Or(p.record.Name, p.namespace))
+	containers, err := c.ContainersOf(ctx, cmp.Or(p.record.Name, p.namespace), p.namespace)
 	if err != nil {
 		return err
 	}

@@ -19,7 +19,7 @@ import (
 // returns the journal of the move, which is not yet stored.
 func (c *command) prepare(ctx context.Context, p *plan) (*dockerproject.Project, error) {
 	c.Printf("preparing Docker for %s", p.namespace)
-	if p.obstacle == nil {
+	if p.obstacle == nil || c.Originals.Has(p.namespace) {
 		createErr := c.createContainers(ctx, p)
 		yieldErr := c.yieldSharedTags(ctx, p) // also a failed attempt may have taken them
 		if err := cmp.Or(createErr, yieldErr); err != nil {
@@ -35,6 +35,10 @@ func (c *command) prepare(ctx context.Context, p *plan) (*dockerproject.Project,
 		return dockerengine.IsOneOff(c) || p.project.Service(dockerengine.Service(c)) == nil
 	})
 	slices.SortStableFunc(containers, func(a, b dockerengine.Container) int { return cmp.Compare(numberOf(a), numberOf(b)) })
+
+	if err := c.assignLayers(ctx, p, containers); err != nil {
+		return nil, err
+	}
 
 	record := p.record
 	record.Spec = dockerproject.Spec{
@@ -66,8 +70,10 @@ func numberOf(c dockerengine.Container) int {
 }
 
 func (c *command) createContainers(ctx context.Context, p *plan) error {
-	if err := p.writeEnvFiles(); err != nil {
-		return err
+	if p.obstacle == nil {
+		if err := p.writeEnvFiles(); err != nil {
+			return err
+		}
 	}
 	for _, e := range p.images {
 		if err := c.giveImage(ctx, p, e); err != nil {
@@ -94,6 +100,10 @@ func (c *command) createContainers(ctx context.Context, p *plan) error {
 			}
 		}
 	}
+
+	if err := c.recreateOriginals(ctx, p); err != nil || p.obstacle != nil {
+		return err
+	}
 	return c.runCompose(ctx, p, p.createCommand()...)
 }
 
@@ -104,7 +114,7 @@ func (c *command) giveImage(ctx context.Context, p *plan, e *handover.Export) er
 
 	// Docker knows a digest only of an image that it has pulled.
 	found, err := c.Engine.Image(ctx, e.Tag)
-	if dockerengine.IsNotFound(err) {
+	if dockerengine.IsNotFound(err) && p.obstacle == nil {
 		i := slices.IndexFunc(p.members, func(m member) bool { return m.image == e })
 		if err := c.runCompose(ctx, p, "pull", "--quiet", p.members[i].Name); err != nil {
 			return err
@@ -126,6 +136,12 @@ func (p *plan) recordContainers(containers []dockerengine.Container) ([]dockerpr
 		entry.Unready = m != nil && m.live != nil && m.live.unready
 		count[entry.Service]++
 
+		// An original was created again without its policy.
+		sameName := func(old dockerproject.Container) bool { return old.Name == entry.Name }
+		if i := slices.IndexFunc(p.record.Containers, sameName); i >= 0 && p.obstacle != nil && !entry.Restart.Restarts() {
+			entry.Restart = p.record.Containers[i].Restart
+		}
+
 		// The node turns off the policy of a container as soon as Compose has created it.
 		if m != nil && m.Restart != "" {
 			entry.Restart = dockerproject.RestartPolicy{Name: m.Restart, MaxRetries: m.MaxRetries}
@@ -137,6 +153,9 @@ func (p *plan) recordContainers(containers []dockerengine.Container) ([]dockerpr
 	}
 
 	for _, m := range p.members {
+		if count[m.Name] == 0 && p.obstacle != nil {
+			return nil, p.edited("skein has changed the image of service %s", m.Name)
+		}
 		if count[m.Name] == 0 {
 			return nil, fmt.Errorf("service %s has no container", m.Name)
 		}

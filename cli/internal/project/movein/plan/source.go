@@ -26,7 +26,8 @@ type Source struct {
 	Record     *dockerproject.Project // nil if the cluster has none for the namespace
 }
 
-// Sources returns the projects that have containers or an unfinished move to node, sorted by name.
+// Sources returns the projects that have containers, or have moved to node or begun to, sorted by name. A
+// moved project may have only inert containers, which lack Compose's labels.
 func Sources(node string, containers []dockerengine.Container, records []*dockerproject.Project) []*Source {
 	byName := map[string]*Source{}
 	source := func(name string) *Source {
@@ -42,7 +43,8 @@ func Sources(node string, containers []dockerengine.Container, records []*docker
 		}
 	}
 	for _, r := range records {
-		if r.Node == node && r.Phase.Inward() {
+		cameFromDocker := r.Phase == dockerproject.Moved && len(r.Containers) > 0
+		if r.Node == node && (r.Phase.Inward() || cameFromDocker) {
 			source(r.Name)
 		}
 	}
@@ -54,7 +56,7 @@ func Sources(node string, containers []dockerengine.Container, records []*docker
 		if i := slices.IndexFunc(records, func(r *dockerproject.Project) bool { return r.Namespace == s.Namespace }); i >= 0 {
 			s.Record = records[i]
 		}
-		if s.Interrupted(node) {
+		if s.Interrupted(node) || s.Moved(node) && len(s.Containers) == 0 {
 			s.readRecord()
 		}
 		sources = append(sources, s)
@@ -201,4 +203,9 @@ func mountAt(c dockerengine.Container, target string) (dockerengine.Mount, bool)
 		return dockerengine.Mount{}, false
 	}
 	return c.Mounts[i], true
+}
+
+// ReplicaOf returns the index of the replica that takes the place of a container, or -1.
+func (p *Project) ReplicaOf(c dockerengine.Container) int {
+	return p.replicaIndex(dockerengine.Service(c), c)
 }
