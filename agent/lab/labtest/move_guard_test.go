@@ -11,7 +11,7 @@ import (
 	"github.com/skein-dev/skein/agent/internal/delivery"
 )
 
-// After the move, Docker starts the shop by a command and at a boot. It is also stopped and hung.
+// After the move, Docker starts a container of the shop by a command and at a boot. It is also stopped and hung.
 func TestMoveGuard(t *testing.T) {
 	s := startDockerServer(t, dockerServerOptions{projects: []string{"proxy", "shop"}, durableRedis: true})
 	messages := s.addWebhookTarget(workstation(), s.sh(`echo "${SSH_CLIENT%% *}"`))
@@ -22,13 +22,17 @@ func TestMoveGuard(t *testing.T) {
 
 	const disabled = `! docker inspect --format '{{.State.Running}} {{.HostConfig.RestartPolicy.Name}}' $(docker ps --all --quiet) | grep -v '^false no$'`
 	for _, habit := range []string{"docker compose up --detach", "docker compose up --detach --force-recreate"} {
-		s.tryRun("cd shop; timeout 60 " + habit)
+		s.run(1, "cd shop; timeout 60 "+habit, "already in use")
 		s.awaitScript(disabled)
 		s.expectInSkein("proxy", "shop")
 		shop.verify(habit)
 	}
+
+	// No inert container has the name of this one.
+	s.tryRun("cd shop; timeout 60 docker compose run --detach --no-deps --name shop-db-run db sleep 600")
+	s.awaitScript(disabled + " && skein status | grep shop-db-run")
 	s.tryRun(`docker inspect --format '{{.Name}} {{.State.ExitCode}} {{.State.StartedAt}} {{.State.FinishedAt}}' $(docker ps --all --quiet)`)
-	status := s.run(0, "skein status", "Docker started", "shop-db-1", "both sides ran")
+	status := s.run(0, "skein status", "Docker started", "shop-db-run", "both sides ran")
 	s.run(0, "skein explain deployment/db -n shop", "Docker has started its project")
 	s.await(moveTimeout, "a notification", func() string {
 		received := messages()
@@ -42,15 +46,15 @@ func TestMoveGuard(t *testing.T) {
 	s.run(0, "systemctl stop docker.service; "+replaceWeb)
 	s.run(0, "systemctl is-active docker.socket; systemctl is-active docker.service || true", "active\ninactive")
 
-	// The database is as after a "docker compose up" that the agent has missed.
-	s.sh(`config=$(grep -l '"Name":"/shop-db-1"' /var/lib/docker/containers/*/config.v2.json)
+	// The container is as after a change of its policy that the agent has missed.
+	s.sh(`config=$(grep -l '"Name":"/shop-db-run"' /var/lib/docker/containers/*/config.v2.json)
 		sed -i 's/"RestartPolicy":{"Name":"no"/"RestartPolicy":{"Name":"always"/' "$(dirname "$config")/hostconfig.json"
 		sync`)
 	s.reboot()
 	shop.verify("a reboot")
 	s.awaitScript(disabled)
 	s.expectInSkein("proxy", "shop")
-	if log := s.run(0, "journalctl --boot | grep 'stopped a Docker container'", "shop-db-1"); strings.Contains(log, "killed=true") {
+	if log := s.run(0, "journalctl --boot | grep 'stopped a Docker container'", "shop-db-run"); strings.Contains(log, "killed=true") {
 		t.Error("both databases have run after the reboot")
 	}
 
