@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"fmt"
-	"os"
 	"slices"
 	"time"
 
@@ -134,10 +133,6 @@ func (w *podWorker) discardLayers(ctx context.Context, pod *corev1.Pod) {
 func (n *Node) maintainLayers(ctx context.Context) error {
 	if n.cfg.Layers.Dir == "" {
 		return nil
-	}
-	// A move recognizes the data directory by it.
-	if err := os.MkdirAll(n.cfg.Layers.Dir, 0o700); err != nil {
-		n.log.Warn("cannot create the directory of writable layers", "err", err)
 	}
 	select {
 	case <-ctx.Done():

@@ -7,7 +7,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"os"
 	"slices"
 	"sync"
 	"time"
@@ -39,12 +38,6 @@ type Replica struct {
 	PodContainer string
 	Digest       string // of the image in skein
 	Index        int
-}
-
-// IsAvailable reports whether the Store is that of the node's agent, which creates its directory.
-func (c *Copier) IsAvailable() bool {
-	_, err := os.Stat(c.Store.Dir)
-	return err == nil
 }
 
 func (c *Copier) copyOf(from, to string) *layerstore.Copy {
@@ -130,7 +123,10 @@ func (c *Copier) Import(ctx context.Context, namespace string, replicas []Replic
 // Has reports whether skein has the files of a container.
 func (c *Copier) Has(namespace string, container dockerengine.Container) bool {
 	layers, _ := c.Store.List(namespace) // false is the safe answer
-	return slices.ContainsFunc(layers, func(l *layerstore.Layer) bool { return l.Docker.ID == container.ID })
+	return slices.ContainsFunc(layers, func(l *layerstore.Layer) bool {
+		hasRunSince := !l.Docker.Given.IsZero() && dockerengine.StartedAt(container).After(l.Docker.Given)
+		return l.Docker.ID == container.ID && !hasRunSince
+	})
 }
 
 // Assign chooses the layer that Export gives to each container, and copies it ahead. The replicas are sorted

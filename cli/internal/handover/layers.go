@@ -35,6 +35,9 @@ func (m *Move) exportLayers(ctx context.Context) error {
 		return nil
 	}
 	for _, p := range m.Group {
+		if p.Phase.Inward() && !p.SkeinRan {
+			continue
+		}
 		if err := m.Layers.Export(ctx, p.Namespace); err != nil {
 			return err
 		}

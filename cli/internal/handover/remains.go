@@ -2,7 +2,7 @@ package handover
 
 import (
 	"cmp"
-	"os"
+	"path/filepath"
 
 	"github.com/skein-dev/skein/cli/internal/dockerlayers"
 	"github.com/skein-dev/skein/internal/docker/inert"
@@ -17,7 +17,7 @@ type Remains struct {
 
 // OpenRemains returns the Remains of the host's agent.
 func (h *Host) OpenRemains() Remains {
-	dir := cmp.Or(os.Getenv("SKEIN_DATA_DIR"), "/var/lib/skein")
+	dir := filepath.Dir(cmp.Or(h.Storage.VolumeDir, "/var/lib/skein/persistent"))
 	return Remains{
 		Layers:    &dockerlayers.Copier{Engine: h.Engine, Info: h.Info, Socket: h.Socket, Store: layerstore.In(dir)},
 		Originals: inert.In(dir),

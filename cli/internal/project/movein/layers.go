@@ -23,11 +23,6 @@ func (h *host) surveyLayers(ctx context.Context, c *plan.Candidate) error {
 	if h.Layers == nil || c.Interrupted(h.Node) {
 		return nil
 	}
-	if !h.Layers.IsAvailable() {
-		text := "the agent has no directory " + h.Layers.Store.Dir + " for the files that containers have written outside their mounts"
-		c.Problems = append(c.Problems, plan.Problem{Text: text, Hint: "set SKEIN_DATA_DIR to the agent's data directory"})
-		return nil
-	}
 
 	for _, container := range slices.DeleteFunc(slices.Clone(c.Containers), dockerengine.IsOneOff) {
 		dir, err := h.Layers.Locate(ctx, container)

@@ -84,8 +84,6 @@ func (c *command) warnAboutLayers(p *plan) {
 			p.warn("service %s runs on node %s, so %s", m.Name, m.live.node, lost)
 		case !c.Layers.IsSupported():
 			p.warn("Docker's storage driver %s cannot take over service %s, so %s", c.Info.Driver, m.Name, lost)
-		case !c.Layers.IsAvailable():
-			p.warn("%s does not exist, so for service %s, %s; set SKEIN_DATA_DIR to the agent's data directory", c.Layers.Store.Dir, m.Name, lost)
 		}
 	}
 }
