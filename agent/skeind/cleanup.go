@@ -12,6 +12,8 @@ import (
 	"github.com/skein-dev/skein/agent/lab"
 	"github.com/skein-dev/skein/agent/node/dockerguard"
 	"github.com/skein-dev/skein/agent/volume/dockervolume/view"
+	"github.com/skein-dev/skein/internal/docker/dockerengine"
+	"github.com/skein-dev/skein/internal/docker/inert"
 )
 
 func cleanupCommand() *cli.Command {
@@ -60,10 +62,12 @@ skeind cleanup --keep-data --yes`,
 			}
 			warnAboutMovedProjects(c.String("data-dir"), os.Stderr)
 
+			withInert := inert.In(c.String("data-dir")).Namespaces()
 			place := lab.Installation{DataDir: c.String("data-dir"), Cgroup: c.String("cgroup-parent"), Socket: c.String("socket"), KeepData: c.Bool("keep-data")}
 			if err := lab.Clean(c.Context, place, os.Stdout); err != nil || place.KeepData {
 				return err
 			}
+			removeInert(c.Context, withInert, dockerengine.DefaultSocket, os.Stderr)
 			gateways := dockerguard.BootUnit{Dir: dockerguard.SystemUnitDir, DataDir: place.DataDir}
 			return errors.Join(gateways.Remove(), removeViews(view.Host{UnitDir: dockerguard.SystemUnitDir}, place.DataDir), bootstrap.NewDataMounts(place.DataDir).Forget())
 		},

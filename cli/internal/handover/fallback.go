@@ -133,6 +133,9 @@ func (m *Move) returnVolumes(ctx context.Context) error {
 		if err := m.checkContainers(ctx); err != nil {
 			return err
 		}
+		err = m.exportLayers(ctx)
+	}
+	if err == nil {
 		err = m.writeVolumes(ctx)
 	}
 

@@ -82,7 +82,10 @@ func (m *Move) advance(ctx context.Context, failure error, next dockerproject.Ph
 }
 
 func (m *Move) writeOut(ctx context.Context) error {
-	failure := m.writeVolumes(ctx)
+	failure := m.exportLayers(ctx)
+	if failure == nil {
+		failure = m.writeVolumes(ctx)
+	}
 	if failure != nil && ctx.Err() == nil {
 		// Free the space first, because the journal may be on the same disk.
 		if err := m.swap().Undo(); err != nil {
@@ -188,6 +191,9 @@ func (m *Move) finishOut(ctx context.Context) error {
 // resume takes what Docker has written, and gives the host's paths their former contents. A path that kept
 // the data would look alive, and the next apply would take it for an edit.
 func (m *Move) resume(ctx context.Context) error {
+	if err := m.takeLayersBack(ctx); err != nil {
+		return err
+	}
 	if err := m.transfer(ctx, dockerproject.Take); err != nil {
 		return err
 	}

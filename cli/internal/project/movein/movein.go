@@ -44,11 +44,15 @@ func Run(ctx context.Context, opt Options) error {
 	defer h.Engine.Close()
 
 	input, err := h.survey(ctx)
+	h.printRemainingJobs(input)
 	if err != nil || len(input.Candidates) == 0 {
 		return err
 	}
 	p := plan.New(input)
 	fmt.Fprint(opt.Session.Text(), p)
+	if err := confirmJobs(ctx, opt.Session, hostRoot, p, opt.DryRun); err != nil {
+		return err
+	}
 
 	if len(p.Groups) > 0 && opt.DryRun {
 		backuphint.Print(ctx, opt.Session.Text(), h.cluster)

@@ -37,6 +37,11 @@ type steps interface {
 	Stop(ctx context.Context, containers []dockerengine.Container) error
 	// Transfer makes the node perform a step on the volumes in the stored records.
 	Transfer(ctx context.Context, g *plan.Group, records []*dockerproject.Project, step dockerproject.Step) error
+	// ImportLayers copies the containers' files outside their mounts. final means that they have stopped.
+	ImportLayers(ctx context.Context, g *plan.Group, final bool) error
+	// SaveOriginals stores the containers' configuration, and MakeInert then replaces them.
+	SaveOriginals(ctx context.Context, records []*dockerproject.Project) error
+	MakeInert(ctx context.Context, records []*dockerproject.Project)
 	// Start applies prepared projects, and waits for their services.
 	Start(ctx context.Context, projects []*plan.Project) error
 	Judge(ctx context.Context, g *plan.Group) (dockerjournal.Verdict, error)
@@ -114,9 +119,13 @@ func (m *groupMove) run(ctx context.Context) error {
 		return m.fallBack(ctx, err)
 	}
 
+	if err := m.steps.SaveOriginals(ctx, m.records); err != nil {
+		return m.unfinished(ctx, err)
+	}
 	if err := m.enter(ctx, dockerproject.Moved); err != nil {
 		return m.unfinished(ctx, err)
 	}
+	m.steps.MakeInert(ctx, m.records)
 	m.printResult()
 	return m.mirror(ctx)
 }
@@ -206,6 +215,9 @@ func (m *groupMove) prepare(ctx context.Context) error {
 		return err
 	}
 	if err := m.transfer(ctx, dockerproject.CopyAhead); err != nil {
+		return err
+	}
+	if err := m.steps.ImportLayers(ctx, m.group, false); err != nil {
 		return err
 	}
 	for _, p := range m.group.Projects {
@@ -324,6 +336,9 @@ func (m *groupMove) importVolumes(ctx context.Context) error {
 		m.progress("Taking the volumes of %s")
 	}
 	if err := m.transfer(ctx, dockerproject.Take); err != nil {
+		return err
+	}
+	if err := m.steps.ImportLayers(ctx, m.group, true); err != nil {
 		return err
 	}
 

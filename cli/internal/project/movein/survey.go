@@ -60,6 +60,9 @@ func (h *host) survey(ctx context.Context) (*plan.Input, error) {
 		if err != nil {
 			return nil, err
 		}
+		if err := h.surveyLayers(ctx, c); err != nil {
+			return nil, err
+		}
 		in.Candidates = append(in.Candidates, c)
 		for _, container := range c.Containers {
 			in.DefaultRules[container.ID] = traefik.DefaultRule(container)

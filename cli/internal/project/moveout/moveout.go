@@ -232,6 +232,12 @@ func namesOf(plans []*plan) string {
 }
 
 func (c *command) move(ctx context.Context, plans []*plan) error {
+	done, err := c.releaseNames(ctx, plans)
+	if err != nil {
+		return err
+	}
+	defer done()
+
 	attempt := c.NewAttempt()
 	var records []*dockerproject.Project
 	var namespaces []string

@@ -86,6 +86,7 @@ func (c *command) plan(ctx context.Context, s *state) (*plan, error) {
 			p.warn("the Compose files differ from what skein runs in %s; Docker runs what the files say", strings.Join(changed, ", "))
 		}
 	}
+	c.warnAboutLayers(p)
 	if p.hasIngress {
 		p.warn("skein's router stops serving the project's host names; Docker serves only its published ports")
 	}
