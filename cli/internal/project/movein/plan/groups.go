@@ -18,6 +18,9 @@ func group(node string, projects []*Project) []*Group {
 		if a.Interrupted(node) || b.Interrupted(node) {
 			return a.Interrupted(node) && b.Interrupted(node) && slices.Contains(a.Record.Group, b.Namespace)
 		}
+		if sharesVolume(a, b) {
+			return true
+		}
 		return slices.ContainsFunc(a.Containers, func(c dockerengine.Container) bool {
 			return slices.ContainsFunc(b.Containers, func(other dockerengine.Container) bool { return link(c, other) != "" })
 		})
