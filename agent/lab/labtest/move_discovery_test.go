@@ -86,11 +86,11 @@ func (s *dockerServer) applyBehindProxy() {
 
 	const refused = "does not allow its Pods to use the discovery socket"
 	s.run(0, "cd proxy; ! "+asUser("proxy")+"apply --allow", refused, "skein.dev/discovery=allow")
-	s.run(0, "cd proxy; skein apply --allow", "the discovery socket")
+	s.run(0, "cd proxy; skein apply --allow --in-place=false", "the discovery socket")
 	s.awaitSiteStatus("h1", "proxy", "", http.StatusOK)
 
 	for _, project := range []string{"gallery", "shop"} {
-		output := s.run(0, "cd "+project+"; skein apply --allow")
+		output := s.run(0, "cd "+project+"; skein apply --allow --in-place=false")
 		if status, _ := requestStack("h1", project, http.MethodGet, "/", ownerCookie); status != http.StatusNotFound {
 			s.Errorf("%s is not listed yet, but has status %d", project, status)
 		}

@@ -110,17 +110,15 @@ func TestMoveInPlaceAndMirror(t *testing.T) {
 	// The client and the server both fail during the copy.
 	s.sh("head -c 200M /dev/urandom >notes/data/.ballast; sync -f /srv")
 	mirror := s.start("skein volume mirror ./notes --yes")
-	mirror.awaitText("stay stopped for the whole copy of ")
+	mirror.awaitText("run during the copy")
 	mirror.awaitText("copying /srv/stacks/notes/data")
 	s.powerCycle()
-	s.sh("mkdir -p /tmp/ci/notes; cp notes/compose.yaml notes/.env /tmp/ci/notes; skein token create --role edit -n notes --quiet >/tmp/ci/token")
+	s.sh("mkdir -p /tmp/ci/notes; cp notes/compose.yaml notes/.env notes/site.conf /tmp/ci/notes; skein token create --role edit -n notes --quiet >/tmp/ci/token")
 	s.expect(0, "skein volume mirror . --yes", "persistentvolumeclaim/uploads is mirrored")
 	notes.verify("the move into volumes")
-	s.expect(0, "ls; test ! -e pgdata && test ! -e site.conf && test -s pgdata.moved-to-skein-*/PG_VERSION")
+	s.expect(0, "ls; test ! -e pgdata && test -s site.conf && test -s pgdata.moved-to-skein-*/pgdata/PG_VERSION")
 	s.expect(0, "skein exec shell -- cat /site.conf", "setting")
 	s.expectNoChange()
-	s.sh("echo stale >notes/site.conf") // 0.6.0 would refuse the missing file by itself
-	s.sh("rm notes/site.conf")
 
 	s.expect(0, "skein rollout undo --yes; test ! -e pgdata")
 	notes.verify("an undo")
@@ -128,6 +126,11 @@ func TestMoveInPlaceAndMirror(t *testing.T) {
 		s.Errorf("the undo leads to version %s, want 1", got)
 	}
 	s.expect(0, "skein apply")
+
+	// Each apply uploads the read-only file, and an undo returns it.
+	s.expect(0, asCI("echo edited >site.conf; skein apply && skein exec shell -- cat /site.conf"), "edited")
+	s.expect(0, "skein rollout undo --yes && skein exec shell -- cat /site.conf", "setting")
+	s.expect(2, asCI("rm site.conf; skein apply"), "each apply uploads it")
 
 	s.expect(0, "skein volume mirror --off . --yes", "/srv/stacks/notes/pgdata is in place on h1")
 	notes.verify("the move back")
@@ -137,7 +140,7 @@ func TestMoveInPlaceAndMirror(t *testing.T) {
 	}
 	s.expectNoChange()
 
-	s.expect(0, "skein volume undelete file-site-conf -n notes && skein volume rm file-site-conf -n notes")
+	s.expect(0, "skein volume undelete dir-work -n notes && skein volume rm dir-work -n notes")
 
 	s.grow()
 	s.awaitVoters(3)
