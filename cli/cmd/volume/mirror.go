@@ -33,9 +33,9 @@ skein volume mirror --default --off  stop doing that`,
 			"The mirrored volume is thin: it takes only the space of its data on each node that has a " +
 			"copy, and holds as much as the directory could. With --all, claims that share a Pod are " +
 			"converted together, one such group after another, and --timeout applies to each group.\n\n" +
-			"A PATH starts with a dot or a slash. It is renamed, and its services stay stopped for the whole copy, so the " +
-			"command shows the size and asks first. The other volumes of a service without any further host path are converted too. --off moves " +
-			"the data back to the path. --timeout limits the time without progress.",
+			"A PATH starts with a dot or a slash. It is renamed, so the command asks first. Small read-only files stay, and " +
+			"each apply uploads them. The other volumes of a service without any further host path are converted too. --off moves " +
+			"the data back to the path, and stops its services for the whole copy. --timeout limits the time without progress.",
 		Flags: append(cmdutil.WaitFlags(),
 			&cli.BoolFlag{Name: "all", Usage: "convert all claims in the namespace that can be converted"},
 			&cli.BoolFlag{Name: "all-namespaces", Aliases: []string{"A"}, Usage: "with --all, convert the claims of every namespace"},
