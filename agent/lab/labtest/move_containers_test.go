@@ -88,10 +88,31 @@ func TestMoveKeepsLayers(t *testing.T) {
 	s.visit("docker compose", "returned")
 	s.run(0, moveInCommand)
 	s.visit("skein", "moved-again")
+	s.run(0, "cd keep; skein volume mirror ./dir --yes")
+	s.visit("skein", "converted")
 
 	// As in Docker, "down" ends the containers and their files.
 	s.run(0, "cd keep; skein down; skein apply")
 	s.inside("skein", "app", "[ ! -e /log ]")
+}
+
+// The check fails after db has written to its layer in skein.
+func TestMoveFallsBackWithLayers(t *testing.T) {
+	s := startDockerServer(t, dockerServerOptions{})
+	s.sh(`mkdir keep; cd keep; cat >compose.yaml <<'END'
+services:
+  db:
+    image: registry.test:5000/busybox
+    restart: always
+    stop_grace_period: 1s
+    volumes: ["data:/named"]
+    command: [sh, -c, "if [ -e /dev/termination-log ]; then cp /docker /skein; exit 1; fi; exec sleep 9999"]
+volumes: {data: {}}
+END
+docker compose up --detach; docker compose exec -T db sh -c 'echo written >/docker'`)
+
+	s.run(4, moveInCommand+" --timeout 15s")
+	s.run(0, `cd keep; [ -z "$(`+listInert+`)" ] && docker compose exec -T db cat /skein`, "written")
 }
 
 func TestMoveLeavesInertContainers(t *testing.T) {
@@ -115,7 +136,7 @@ func TestMoveLeavesInertContainers(t *testing.T) {
 	}
 	s.visit("skein", "pruned")
 	s.run(0, moveInCommand+" -p keep", "Already moved")
-	s.run(1, "cd keep; cp compose.yaml /tmp; cd /tmp; skein apply --from-docker -p other", "keep")
+	s.run(0, moveInCommand+" -f keep", "Already moved")
 
 	s.inside("skein", "db", "touch /broken")
 	s.run(4, moveOutCommand, "skein takes keep back")

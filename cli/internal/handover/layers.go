@@ -57,7 +57,12 @@ func (m *Move) takeLayersBack(ctx context.Context) error {
 		if !m.Originals.Has(p.Namespace) {
 			continue
 		}
-		if err := m.saveOriginals(ctx, p, func(dockerengine.Container) bool { return true }); err != nil {
+
+		containers, err := m.Engine.ProjectContainers(ctx, p.Name)
+		if err != nil {
+			return err
+		}
+		if err := m.Originals.Update(ctx, m.Engine, p.Namespace, slices.DeleteFunc(containers, dockerengine.IsOneOff)); err != nil {
 			return err
 		}
 	}
@@ -68,22 +73,15 @@ func (m *Move) takeLayersBack(ctx context.Context) error {
 // omits a container whose files skein lacks, because an earlier release has begun the move.
 func (h *Host) SaveOriginals(ctx context.Context, group []*dockerproject.Project) error {
 	for _, p := range group {
-		if err := h.saveOriginals(ctx, p, func(c dockerengine.Container) bool { return h.Layers.Has(p.Namespace, c) }); err != nil {
+		containers, err := h.Engine.ProjectContainers(ctx, p.Name)
+		if err != nil {
 			return err
 		}
-	}
-	return nil
-}
+		containers = slices.DeleteFunc(containers, func(c dockerengine.Container) bool { return !h.Layers.Has(p.Namespace, c) })
 
-func (h *Host) saveOriginals(ctx context.Context, p *dockerproject.Project, include func(dockerengine.Container) bool) error {
-	containers, err := h.Engine.ProjectContainers(ctx, p.Name)
-	if err != nil {
-		return err
-	}
-	containers = slices.DeleteFunc(containers, func(c dockerengine.Container) bool { return dockerengine.IsOneOff(c) || !include(c) })
-
-	if err := h.Originals.Save(ctx, h.Engine, p.Namespace, containers); err != nil {
-		return fmt.Errorf("store the configuration of the containers of %s: %w", p.Name, err)
+		if err := h.Originals.Save(ctx, h.Engine, p.Namespace, containers); err != nil {
+			return fmt.Errorf("store the configuration of the containers of %s: %w", p.Name, err)
+		}
 	}
 	return nil
 }

@@ -8,6 +8,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 
 	"github.com/moby/moby/api/types/container"
@@ -92,12 +93,25 @@ func (s Store) Originals(namespace string) (containers []dockerengine.Container,
 // Save stores stopped containers as the originals of a namespace. They may be removed afterwards, so skein
 // must have their files.
 func (s Store) Save(ctx context.Context, engine *dockerengine.Client, namespace string, containers []dockerengine.Container) error {
-	var originals []*original
+	return s.save(ctx, engine, namespace, containers, nil)
+}
+
+// Update is like Save, but keeps the originals with other names.
+func (s Store) Update(ctx context.Context, engine *dockerengine.Client, namespace string, containers []dockerengine.Container) error {
+	originals, err := s.load(namespace)
+	if err != nil {
+		return err
+	}
+	return s.save(ctx, engine, namespace, containers, originals)
+}
+
+func (s Store) save(ctx context.Context, engine *dockerengine.Client, namespace string, containers []dockerengine.Container, originals []*original) error {
 	for _, c := range containers {
 		o, err := describe(ctx, engine, c)
 		if err != nil {
 			return err
 		}
+		originals = slices.DeleteFunc(originals, func(old *original) bool { return old.Container.Name == c.Name })
 		originals = append(originals, o)
 	}
 	data, err := json.Marshal(originals)

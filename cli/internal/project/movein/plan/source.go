@@ -43,8 +43,8 @@ func Sources(node string, containers []dockerengine.Container, records []*docker
 		}
 	}
 	for _, r := range records {
-		cameFromDocker := r.Phase == dockerproject.Moved && len(r.Containers) > 0
-		if r.Node == node && (r.Phase.Inward() || cameFromDocker) {
+		isInSkein := r.Phase.Inward() || r.Phase == dockerproject.Moved
+		if r.Node == node && isInSkein {
 			source(r.Name)
 		}
 	}
