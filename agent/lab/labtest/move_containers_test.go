@@ -154,6 +154,7 @@ func TestMoveLeavesInertContainers(t *testing.T) {
 
 	s.run(0, moveInCommand+"; "+areInert)
 	s.run(0, `apt-get purge --yes --quiet skein; [ -z "$(`+listInert+`; docker images --quiet 'skein.invalid/*')" ]`)
+	s.run(0, "ls /var/lib/skein/layers/keep/*/files/home/app/history")
 }
 
 func TestMoveNamesTheHostsJobs(t *testing.T) {
