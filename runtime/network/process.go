@@ -21,3 +21,8 @@ func ListenersOfProcess(pid int) ([]netip.AddrPort, error) {
 func DialAsProcess(ctx context.Context, pid int, network, address string) (net.Conn, error) {
 	return processes.Dial(ctx, processName(pid), network, address)
 }
+
+// ConnectionsOfProcess is like Namespaces.Connections for the network namespace of a process.
+func ConnectionsOfProcess(pid int) (incoming, outgoing []Connection, _ error) {
+	return processes.Connections(processName(pid))
+}

@@ -53,53 +53,69 @@ func (h *handler) TakeDockerBaseline(ctx context.Context, req *skeinv1.TakeDocke
 		return nil, refusal("", "project %s no longer runs in Docker", namespace)
 	}
 
-	move, err := h.inspectorOf(ctx, record)
+	found, err := h.examine(ctx, record, release.PageCheck{Path: req.GetCheckPath(), Text: req.GetCheckText()})
 	if err != nil {
 		return nil, err
 	}
-	var live []object.Object
-	for _, pod := range move.Containers {
-		live = append(live, pod)
-	}
-	project := checks.Project{Inspector: move, Namespace: namespace, Check: release.PageCheck{Path: req.GetCheckPath(), Text: req.GetCheckText()}}
-	baseline, err := project.Baseline(ctx, live, nil)
-	if err != nil {
-		return nil, refusal("run the command again", "cannot examine project %s in Docker: %v", namespace, err)
-	}
-	if problem := checks.Refusal(&baseline); problem != nil {
+	if problem := checks.Refusal(&found.Inspection); problem != nil {
 		return nil, refusal(problem.Hint, "project %s: %s", namespace, problem.Message)
 	}
 
 	err = h.edit(ctx, namespace, func(stored *cluster.DockerProject) (err error) {
-		stored.Baseline, err = json.Marshal(&baseline)
+		stored.Baseline, err = json.Marshal(&found)
 		return err
 	})
-	out := &skeinv1.TakeDockerBaselineResponse{Pages: int32(len(baseline.Pages)), Unchecked: baseline.Unchecked}
-	for _, ports := range baseline.Ports {
+	out := &skeinv1.TakeDockerBaselineResponse{Pages: int32(len(found.Pages)), Unchecked: found.Unchecked}
+	for _, ports := range found.Ports {
 		out.Ports += int32(len(ports))
 	}
 	return out, err
 }
 
-// inspectorOf returns the inspector of a project's containers in Docker.
-func (s *Server) inspectorOf(ctx context.Context, record *cluster.DockerProject) (*inspection.Move, error) {
+// examine returns the baseline of a project in Docker.
+func (s *Server) examine(ctx context.Context, record *cluster.DockerProject, check release.PageCheck) (found baseline, _ error) {
+	namespace := record.Namespace
+	failure := func(err error) error {
+		return refusal("run the command again", "cannot examine project %s in Docker: %v", namespace, err)
+	}
+
+	group, err := s.containersOfGroup(ctx, record)
+	if err != nil {
+		return found, err
+	}
+	move := s.inspectorOf(record, group)
+
+	connections, err := lastingConnections(ctx, move, namespace)
+	if err != nil {
+		return found, failure(err)
+	}
+	found.Links = linksOf(namespace, connections, group)
+
+	var live []object.Object
+	for _, pod := range move.Containers {
+		live = append(live, pod)
+	}
+	found.Inspection, err = checks.Project{Inspector: move, Namespace: namespace, Check: check}.Baseline(ctx, live, nil)
+	if err != nil {
+		return found, failure(err)
+	}
+
+	node := record.Spec.Node
+	found.HostAccepts, err = probeHost(ctx, move, node, s.probesOf(node, hostPortsOf(namespace, found.Ports, group)))
+	if err != nil {
+		return found, failure(err)
+	}
+	return found, nil
+}
+
+// containersOfGroup returns the containers of the projects that move together with one, by namespace.
+func (s *Server) containersOfGroup(ctx context.Context, record *cluster.DockerProject) (map[string][]*skeinv1.DockerContainer, error) {
 	own, err := s.containersOf(ctx, record)
 	if err != nil {
 		return nil, err
 	}
 
-	move := &inspection.Move{Server: s.inspection, InDocker: true, ProxyPorts: map[string][]inspection.ProxyPort{}}
-	for _, c := range own {
-		move.Containers = append(move.Containers, s.podOf(record, c))
-		if ports := proxyPorts(c); len(ports) > 0 {
-			move.ProxyPorts[composename.Object(c.GetService())] = ports
-		}
-	}
-	if len(move.ProxyPorts) == 0 {
-		return move, nil
-	}
-
-	all := own
+	group := map[string][]*skeinv1.DockerContainer{record.Namespace: own}
 	for _, namespace := range record.Spec.Group {
 		if namespace == record.Namespace {
 			continue
@@ -108,20 +124,34 @@ func (s *Server) inspectorOf(ctx context.Context, record *cluster.DockerProject)
 		if err != nil {
 			return nil, err
 		}
-		others, err := s.containersOf(ctx, neighbor)
+		group[namespace], err = s.containersOf(ctx, neighbor)
 		if err != nil {
 			return nil, err
 		}
-		all = append(all, others...)
+	}
+	return group, nil
+}
+
+// inspectorOf returns the inspector of a project's containers in Docker.
+func (s *Server) inspectorOf(record *cluster.DockerProject, group map[string][]*skeinv1.DockerContainer) *inspection.Move {
+	move := &inspection.Move{Server: s.inspection, InDocker: true, ProxyPorts: map[string][]inspection.ProxyPort{}}
+	for _, c := range group[record.Namespace] {
+		move.Containers = append(move.Containers, s.podOf(record, c))
+		if ports := proxyPorts(c); len(ports) > 0 {
+			move.ProxyPorts[composename.Object(c.GetService())] = ports
+		}
+	}
+	if len(move.ProxyPorts) == 0 {
+		return move
 	}
 
-	move.Hosts = hostsOf(all)
+	move.Hosts = hostsOf(slices.Concat(slices.Collect(maps.Values(group))...))
 	for _, host := range record.Spec.Hosts { // last, because the number of pages is limited
 		if !slices.Contains(move.Hosts, host) {
 			move.Hosts = append(move.Hosts, host)
 		}
 	}
-	return move, nil
+	return move
 }
 
 // containersOf returns the containers of a project in Docker. It omits the services that the move leaves
@@ -220,17 +250,23 @@ func (h *handler) JudgeDockerMove(ctx context.Context, req *skeinv1.JudgeDockerM
 		return backend.BadRequest("no project specified")
 	}
 
-	request := releases.MoveRequest{Inspector: &inspection.Move{Server: h.inspection}}
+	move := &inspection.Move{Server: h.inspection}
+	request := releases.MoveRequest{Inspector: move}
+	var comparisons []*comparison
 	for _, namespace := range req.GetNamespaces() {
-		project, err := h.movedProject(namespace)
+		record, before, err := h.baselineOf(namespace)
 		if err != nil {
 			return err
 		}
-		request.Projects = append(request.Projects, project)
+		request.Projects = append(request.Projects, movedProject(record, before))
+		comparisons = append(comparisons, newComparison(move, record, before))
 	}
 
 	var last releases.MoveResult
 	request.Progress = func(r releases.MoveResult) error {
+		for _, c := range comparisons {
+			_ = c.sample(ctx) // amend takes a last sample, and reports its error
+		}
 		if r.Namespace == last.Namespace && r.Reason == last.Reason {
 			return nil
 		}
@@ -247,25 +283,39 @@ func (h *handler) JudgeDockerMove(ctx context.Context, req *skeinv1.JudgeDockerM
 	if err != nil {
 		return err
 	}
+
+	for _, c := range comparisons {
+		if result.Verdict != release.VerdictPassed {
+			break
+		}
+		if err := c.amend(ctx, &result); err != nil {
+			return err
+		}
+	}
 	return stream.Send(h.verdictOf(ctx, result))
 }
 
-func (s *Server) movedProject(namespace string) (project releases.MovedProject, _ error) {
+// baselineOf fails unless skein owns the project.
+func (s *Server) baselineOf(namespace string) (_ *cluster.DockerProject, before baseline, _ error) {
 	record, err := s.stored(namespace)
 	if err != nil {
-		return project, err
+		return nil, before, err
 	}
 	if reason, hint := record.Project().Refusal(); reason != "" {
-		return project, refusal(hint, "%s", reason)
+		return nil, before, refusal(hint, "%s", reason)
 	}
 
-	project = releases.MovedProject{Namespace: namespace, Baseline: release.Inspection{Detailed: true}}
+	before.Detailed = true
 	if len(record.Baseline) > 0 {
-		if err := json.Unmarshal(record.Baseline, &project.Baseline); err != nil {
-			return project, fmt.Errorf("decode the baseline of project %s: %w", namespace, err)
+		if err := json.Unmarshal(record.Baseline, &before); err != nil {
+			return nil, before, fmt.Errorf("decode the baseline of project %s: %w", namespace, err)
 		}
 	}
+	return record, before, nil
+}
 
+func movedProject(record *cluster.DockerProject, before baseline) releases.MovedProject {
+	project := releases.MovedProject{Namespace: record.Namespace, Baseline: before.Inspection}
 	judged := judgedServices(record)
 	running := map[string]bool{}
 	for _, c := range record.Spec.Containers {
@@ -274,7 +324,7 @@ func (s *Server) movedProject(namespace string) (project releases.MovedProject, 
 	}
 	project.Judges = func(service string) bool { return judged[service] }
 	project.Exited = slices.DeleteFunc(slices.Sorted(maps.Keys(running)), func(service string) bool { return running[service] })
-	return project, nil
+	return project
 }
 
 func (s *Server) verdictOf(ctx context.Context, r releases.MoveResult) *skeinv1.JudgeDockerMoveResponse {

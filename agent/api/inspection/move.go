@@ -3,12 +3,14 @@ package inspection
 import (
 	"context"
 	"maps"
+	"net/netip"
 	"slices"
 	"strings"
 
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/skein-dev/skein/agent/object/release"
+	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
 // A Move examines a project on either side of its move from Docker. It sends the same requests to both,
@@ -31,16 +33,9 @@ type ProxyPort struct {
 	TLS  bool
 }
 
-func (m *Move) pods(namespace string) ([]*corev1.Pod, error) {
-	if m.InDocker {
-		return slices.Clone(m.Containers), nil
-	}
-	return m.Server.runningPods(namespace)
-}
-
 // Ports is like Server.Ports.
 func (m *Move) Ports(ctx context.Context, namespace string) (release.OpenPorts, error) {
-	pods, err := m.pods(namespace)
+	pods, err := m.Pods(namespace)
 	if err != nil {
 		return release.OpenPorts{}, err
 	}
@@ -49,7 +44,7 @@ func (m *Move) Ports(ctx context.Context, namespace string) (release.OpenPorts, 
 
 // Pages is like Server.Pages. After a baseline, it requests exactly the pages of that baseline.
 func (m *Move) Pages(ctx context.Context, namespace string, query release.PageQuery) ([]release.Page, error) {
-	pods, err := m.pods(namespace)
+	pods, err := m.Pods(namespace)
 	if err != nil {
 		return nil, err
 	}
@@ -105,4 +100,62 @@ func (m *Move) Activity(ctx context.Context, namespace string) (release.ProjectA
 		return release.ProjectActivity{}, nil
 	}
 	return m.Server.Activity(ctx, namespace)
+}
+
+// A Connection is an established TCP connection that a service has opened.
+type Connection struct {
+	Service       string
+	Local, Remote netip.AddrPort
+}
+
+// Connections lists the connections of a project. It omits the services on the host's network.
+func (m *Move) Connections(ctx context.Context, namespace string) (list []Connection, _ error) {
+	pods, err := m.Pods(namespace)
+	if err != nil {
+		return nil, err
+	}
+
+	byNode := map[string]map[string]string{} // services by UID
+	for _, pod := range slices.DeleteFunc(pods, func(pod *corev1.Pod) bool { return pod.Spec.HostNetwork }) {
+		if byNode[pod.Spec.NodeName] == nil {
+			byNode[pod.Spec.NodeName] = map[string]string{}
+		}
+		byNode[pod.Spec.NodeName][string(pod.UID)] = serviceOf(pod)
+	}
+
+	for node, services := range byNode {
+		response, err := m.Server.node(node).OpenPorts(ctx, &skeinv1.OpenPortsRequest{PodUids: slices.Collect(maps.Keys(services)), Connections: true})
+		if err != nil {
+			return nil, m.Server.nodeError(node, err)
+		}
+		for uid, ports := range response.GetPods() {
+			for _, c := range ports.GetConnections() {
+				local, _ := netip.ParseAddrPort(c.GetLocal()) // an invalid address matches nothing
+				remote, _ := netip.ParseAddrPort(c.GetRemote())
+				list = append(list, Connection{Service: services[uid], Local: local, Remote: remote})
+			}
+		}
+	}
+	return list, nil
+}
+
+// ProbeHost reports for each IP:PORT whether a connection from a node's host succeeds. The result is empty
+// if that node does not use Docker.
+func (m *Move) ProbeHost(ctx context.Context, node string, addresses []string) (map[string]bool, error) {
+	if len(addresses) == 0 {
+		return nil, nil
+	}
+	response, err := m.Server.node(node).OpenPorts(ctx, &skeinv1.OpenPortsRequest{HostProbes: addresses})
+	if err != nil {
+		return nil, m.Server.nodeError(node, err)
+	}
+	return response.GetHostAccepts(), nil
+}
+
+// Pods returns the running Pods of a project on the selected side.
+func (m *Move) Pods(namespace string) ([]*corev1.Pod, error) {
+	if m.InDocker {
+		return slices.Clone(m.Containers), nil
+	}
+	return m.Server.runningPods(namespace)
 }

@@ -8,6 +8,7 @@ import (
 	"maps"
 	"net"
 	"net/netip"
+	"os"
 	"path"
 	"slices"
 	"strconv"
@@ -17,6 +18,7 @@ import (
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/internal/docker/dockerengine"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
+	"github.com/skein-dev/skein/runtime/network"
 )
 
 // uidPrefix turns the ID of a container into a UID that no Pod has.
@@ -109,6 +111,22 @@ func describe(c dockerengine.Container) *skeinv1.DockerContainer {
 			out.Published[int32(port.Num())] = int32(public)
 		}
 	}
+
+	for port, bindings := range c.NetworkSettings.Ports {
+		for _, b := range bindings {
+			if public, err := strconv.ParseUint(b.HostPort, 10, 16); err == nil && port.Proto() == "tcp" {
+				out.HostPorts = append(out.HostPorts, int32(public))
+			}
+		}
+	}
+	for _, endpoint := range c.NetworkSettings.Networks {
+		if endpoint != nil && endpoint.IPAddress.IsValid() {
+			out.Addresses = append(out.Addresses, endpoint.IPAddress.String())
+		}
+		if endpoint != nil && endpoint.Gateway.IsValid() {
+			out.Gateways = append(out.Gateways, endpoint.Gateway.String())
+		}
+	}
 	return out
 }
 
@@ -163,13 +181,54 @@ func (s Sandboxes) UDPSockets(uid string) ([]netip.AddrPort, error) {
 }
 
 // Dial implements inspect.Sandboxes.
-func (s Sandboxes) Dial(ctx context.Context, uid, network, address string) (net.Conn, error) {
+func (s Sandboxes) Dial(ctx context.Context, uid, protocol, address string) (net.Conn, error) {
 	if !isDocker(uid) {
-		return s.Pods.Dial(ctx, uid, network, address)
+		return s.Pods.Dial(ctx, uid, protocol, address)
 	}
 	t, err := s.target(uid)
 	if err != nil {
 		return nil, err
 	}
-	return s.Guard.cfg.Host.Dial(ctx, t.pid, network, address)
+	return s.Guard.cfg.Host.Dial(ctx, t.pid, protocol, address)
+}
+
+var _ inspect.MoveSandboxes = Sandboxes{}
+
+// A simulated runtime or host lists no connections.
+type (
+	podConnections interface {
+		Connections(pod string) (incoming, outgoing []network.Connection, _ error)
+	}
+	processConnections interface {
+		Connections(pid int) (incoming, outgoing []network.Connection, _ error)
+	}
+)
+
+// Connections returns the established TCP connections in the network namespace of a process.
+func (Local) Connections(pid int) (incoming, outgoing []network.Connection, _ error) {
+	return network.ConnectionsOfProcess(pid)
+}
+
+// Outgoing implements inspect.MoveSandboxes.
+func (s Sandboxes) Outgoing(uid string) (outgoing []network.Connection, err error) {
+	if !isDocker(uid) {
+		if pods, lists := s.Pods.(podConnections); lists {
+			_, outgoing, err = pods.Connections(uid)
+		}
+		return outgoing, err
+	}
+
+	t, err := s.target(uid)
+	if host, lists := s.Guard.cfg.Host.(processConnections); lists && err == nil {
+		_, outgoing, err = host.Connections(t.pid)
+	}
+	return outgoing, err
+}
+
+// DialHost implements inspect.MoveSandboxes.
+func (s Sandboxes) DialHost(ctx context.Context, address netip.AddrPort) (net.Conn, error) {
+	if s.Guard.cfg.Host == nil {
+		return nil, errors.ErrUnsupported
+	}
+	return s.Guard.cfg.Host.Dial(ctx, os.Getpid(), "tcp", address.String())
 }

@@ -101,10 +101,13 @@ func (i *Inspector) pull(ctx context.Context, req imagepull.Request) (string, er
 }
 
 // OpenPorts returns the ports that are not bound to loopback. A Pod without a sandbox has none.
-func (i *Inspector) OpenPorts(_ context.Context, req *skeinv1.OpenPortsRequest) (*skeinv1.OpenPortsResponse, error) {
+func (i *Inspector) OpenPorts(ctx context.Context, req *skeinv1.OpenPortsRequest) (*skeinv1.OpenPortsResponse, error) {
 	out := &skeinv1.OpenPortsResponse{Pods: map[string]*skeinv1.PortList{}}
 	for _, uid := range req.GetPodUids() {
 		ports, err := i.portsOf(uid)
+		if err == nil && req.GetConnections() {
+			ports.Connections, err = i.connectionsOf(uid)
+		}
 		if errors.Is(err, fs.ErrNotExist) || errors.Is(err, container.ErrNotFound) {
 			continue
 		}
@@ -113,7 +116,10 @@ func (i *Inspector) OpenPorts(_ context.Context, req *skeinv1.OpenPortsRequest) 
 		}
 		out.Pods[uid] = ports
 	}
-	return out, nil
+
+	var err error
+	out.HostAccepts, err = i.probeHost(ctx, req.GetHostProbes())
+	return out, err
 }
 
 func (i *Inspector) portsOf(pod string) (*skeinv1.PortList, error) {

@@ -1006,6 +1006,9 @@ type DockerContainer struct {
 	HostNetwork    bool                   `protobuf:"varint,5,opt,name=host_network,json=hostNetwork,proto3" json:"host_network,omitempty"`
 	HasHealthCheck bool                   `protobuf:"varint,6,opt,name=has_health_check,json=hasHealthCheck,proto3" json:"has_health_check,omitempty"`
 	MountsSocket   bool                   `protobuf:"varint,7,opt,name=mounts_socket,json=mountsSocket,proto3" json:"mounts_socket,omitempty"` // of the engine
+	Addresses      []string               `protobuf:"bytes,8,rep,name=addresses,proto3" json:"addresses,omitempty"`                            // on its networks
+	Gateways       []string               `protobuf:"bytes,9,rep,name=gateways,proto3" json:"gateways,omitempty"`                              // of its networks
+	HostPorts      []int32                `protobuf:"varint,10,rep,packed,name=host_ports,json=hostPorts,proto3" json:"host_ports,omitempty"`  // all that it publishes over TCP
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
 }
@@ -1087,6 +1090,27 @@ func (x *DockerContainer) GetMountsSocket() bool {
 		return x.MountsSocket
 	}
 	return false
+}
+
+func (x *DockerContainer) GetAddresses() []string {
+	if x != nil {
+		return x.Addresses
+	}
+	return nil
+}
+
+func (x *DockerContainer) GetGateways() []string {
+	if x != nil {
+		return x.Gateways
+	}
+	return nil
+}
+
+func (x *DockerContainer) GetHostPorts() []int32 {
+	if x != nil {
+		return x.HostPorts
+	}
+	return nil
 }
 
 type ReportDockerGuardRequest struct {
@@ -1243,7 +1267,7 @@ const file_skein_v1_dockerproject_proto_rawDesc = "" +
 	"\n" +
 	"containers\x18\x01 \x03(\v2\x19.skein.v1.DockerContainerR\n" +
 	"containers\x12\x18\n" +
-	"\aproblem\x18\x02 \x01(\tR\aproblem\"\xaf\x03\n" +
+	"\aproblem\x18\x02 \x01(\tR\aproblem\"\x88\x04\n" +
 	"\x0fDockerContainer\x12\x10\n" +
 	"\x03uid\x18\x01 \x01(\tR\x03uid\x12\x18\n" +
 	"\aservice\x18\x02 \x01(\tR\aservice\x12=\n" +
@@ -1251,7 +1275,12 @@ const file_skein_v1_dockerproject_proto_rawDesc = "" +
 	"\tpublished\x18\x04 \x03(\v2(.skein.v1.DockerContainer.PublishedEntryR\tpublished\x12!\n" +
 	"\fhost_network\x18\x05 \x01(\bR\vhostNetwork\x12(\n" +
 	"\x10has_health_check\x18\x06 \x01(\bR\x0ehasHealthCheck\x12#\n" +
-	"\rmounts_socket\x18\a \x01(\bR\fmountsSocket\x1a9\n" +
+	"\rmounts_socket\x18\a \x01(\bR\fmountsSocket\x12\x1c\n" +
+	"\taddresses\x18\b \x03(\tR\taddresses\x12\x1a\n" +
+	"\bgateways\x18\t \x03(\tR\bgateways\x12\x1d\n" +
+	"\n" +
+	"host_ports\x18\n" +
+	" \x03(\x05R\thostPorts\x1a9\n" +
 	"\vLabelsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\x1a<\n" +

@@ -186,8 +186,11 @@ func (x *PrepareImagesResponse) GetProblem() string {
 }
 
 type OpenPortsRequest struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	PodUids       []string               `protobuf:"bytes,1,rep,name=pod_uids,json=podUids,proto3" json:"pod_uids,omitempty"`
+	state       protoimpl.MessageState `protogen:"open.v1"`
+	PodUids     []string               `protobuf:"bytes,1,rep,name=pod_uids,json=podUids,proto3" json:"pod_uids,omitempty"`
+	Connections bool                   `protobuf:"varint,2,opt,name=connections,proto3" json:"connections,omitempty"` // list them too
+	// host_probes lists addresses of the callee's host, as IP:PORT, to which it connects.
+	HostProbes    []string `protobuf:"bytes,3,rep,name=host_probes,json=hostProbes,proto3" json:"host_probes,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -229,9 +232,24 @@ func (x *OpenPortsRequest) GetPodUids() []string {
 	return nil
 }
 
+func (x *OpenPortsRequest) GetConnections() bool {
+	if x != nil {
+		return x.Connections
+	}
+	return false
+}
+
+func (x *OpenPortsRequest) GetHostProbes() []string {
+	if x != nil {
+		return x.HostProbes
+	}
+	return nil
+}
+
 type OpenPortsResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Pods          map[string]*PortList   `protobuf:"bytes,1,rep,name=pods,proto3" json:"pods,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"` // by UID
+	Pods          map[string]*PortList   `protobuf:"bytes,1,rep,name=pods,proto3" json:"pods,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`                                   // by UID
+	HostAccepts   map[string]bool        `protobuf:"bytes,2,rep,name=host_accepts,json=hostAccepts,proto3" json:"host_accepts,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"` // by probe; empty if the node does not use Docker
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -273,11 +291,19 @@ func (x *OpenPortsResponse) GetPods() map[string]*PortList {
 	return nil
 }
 
+func (x *OpenPortsResponse) GetHostAccepts() map[string]bool {
+	if x != nil {
+		return x.HostAccepts
+	}
+	return nil
+}
+
 type PortList struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Ports         []int32                `protobuf:"varint,1,rep,packed,name=ports,proto3" json:"ports,omitempty"`                       // TCP; sorted
 	UdpPorts      []int32                `protobuf:"varint,2,rep,packed,name=udp_ports,json=udpPorts,proto3" json:"udp_ports,omitempty"` // sorted; includes those of clients
 	ReportsUdp    bool                   `protobuf:"varint,3,opt,name=reports_udp,json=reportsUdp,proto3" json:"reports_udp,omitempty"`  // false on an older node, or if the kernel cannot list UDP sockets
+	Connections   []*OutgoingConnection  `protobuf:"bytes,4,rep,name=connections,proto3" json:"connections,omitempty"`                   // established, over TCP
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -333,6 +359,65 @@ func (x *PortList) GetReportsUdp() bool {
 	return false
 }
 
+func (x *PortList) GetConnections() []*OutgoingConnection {
+	if x != nil {
+		return x.Connections
+	}
+	return nil
+}
+
+type OutgoingConnection struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Local         string                 `protobuf:"bytes,1,opt,name=local,proto3" json:"local,omitempty"` // IP:PORT
+	Remote        string                 `protobuf:"bytes,2,opt,name=remote,proto3" json:"remote,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *OutgoingConnection) Reset() {
+	*x = OutgoingConnection{}
+	mi := &file_skein_v1_inspection_proto_msgTypes[6]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *OutgoingConnection) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*OutgoingConnection) ProtoMessage() {}
+
+func (x *OutgoingConnection) ProtoReflect() protoreflect.Message {
+	mi := &file_skein_v1_inspection_proto_msgTypes[6]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use OutgoingConnection.ProtoReflect.Descriptor instead.
+func (*OutgoingConnection) Descriptor() ([]byte, []int) {
+	return file_skein_v1_inspection_proto_rawDescGZIP(), []int{6}
+}
+
+func (x *OutgoingConnection) GetLocal() string {
+	if x != nil {
+		return x.Local
+	}
+	return ""
+}
+
+func (x *OutgoingConnection) GetRemote() string {
+	if x != nil {
+		return x.Remote
+	}
+	return ""
+}
+
 type RequestPageRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	PodUid        string                 `protobuf:"bytes,1,opt,name=pod_uid,json=podUid,proto3" json:"pod_uid,omitempty"`
@@ -351,7 +436,7 @@ type RequestPageRequest struct {
 
 func (x *RequestPageRequest) Reset() {
 	*x = RequestPageRequest{}
-	mi := &file_skein_v1_inspection_proto_msgTypes[6]
+	mi := &file_skein_v1_inspection_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -363,7 +448,7 @@ func (x *RequestPageRequest) String() string {
 func (*RequestPageRequest) ProtoMessage() {}
 
 func (x *RequestPageRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_inspection_proto_msgTypes[6]
+	mi := &file_skein_v1_inspection_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -376,7 +461,7 @@ func (x *RequestPageRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RequestPageRequest.ProtoReflect.Descriptor instead.
 func (*RequestPageRequest) Descriptor() ([]byte, []int) {
-	return file_skein_v1_inspection_proto_rawDescGZIP(), []int{6}
+	return file_skein_v1_inspection_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *RequestPageRequest) GetPodUid() string {
@@ -461,7 +546,7 @@ type RequestPageResponse struct {
 
 func (x *RequestPageResponse) Reset() {
 	*x = RequestPageResponse{}
-	mi := &file_skein_v1_inspection_proto_msgTypes[7]
+	mi := &file_skein_v1_inspection_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -473,7 +558,7 @@ func (x *RequestPageResponse) String() string {
 func (*RequestPageResponse) ProtoMessage() {}
 
 func (x *RequestPageResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_inspection_proto_msgTypes[7]
+	mi := &file_skein_v1_inspection_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -486,7 +571,7 @@ func (x *RequestPageResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RequestPageResponse.ProtoReflect.Descriptor instead.
 func (*RequestPageResponse) Descriptor() ([]byte, []int) {
-	return file_skein_v1_inspection_proto_rawDescGZIP(), []int{7}
+	return file_skein_v1_inspection_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *RequestPageResponse) GetStatus() int32 {
@@ -530,7 +615,7 @@ type PageSummary struct {
 
 func (x *PageSummary) Reset() {
 	*x = PageSummary{}
-	mi := &file_skein_v1_inspection_proto_msgTypes[8]
+	mi := &file_skein_v1_inspection_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -542,7 +627,7 @@ func (x *PageSummary) String() string {
 func (*PageSummary) ProtoMessage() {}
 
 func (x *PageSummary) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_inspection_proto_msgTypes[8]
+	mi := &file_skein_v1_inspection_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -555,7 +640,7 @@ func (x *PageSummary) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PageSummary.ProtoReflect.Descriptor instead.
 func (*PageSummary) Descriptor() ([]byte, []int) {
-	return file_skein_v1_inspection_proto_rawDescGZIP(), []int{8}
+	return file_skein_v1_inspection_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *PageSummary) GetMediaType() string {
@@ -608,19 +693,30 @@ const file_skein_v1_inspection_proto_rawDesc = "" +
 	"pullPolicy\x12\x12\n" +
 	"\x04keys\x18\x04 \x03(\fR\x04keys\"1\n" +
 	"\x15PrepareImagesResponse\x12\x18\n" +
-	"\aproblem\x18\x01 \x01(\tR\aproblem\"-\n" +
+	"\aproblem\x18\x01 \x01(\tR\aproblem\"p\n" +
 	"\x10OpenPortsRequest\x12\x19\n" +
-	"\bpod_uids\x18\x01 \x03(\tR\apodUids\"\x9b\x01\n" +
+	"\bpod_uids\x18\x01 \x03(\tR\apodUids\x12 \n" +
+	"\vconnections\x18\x02 \x01(\bR\vconnections\x12\x1f\n" +
+	"\vhost_probes\x18\x03 \x03(\tR\n" +
+	"hostProbes\"\xac\x02\n" +
 	"\x11OpenPortsResponse\x129\n" +
-	"\x04pods\x18\x01 \x03(\v2%.skein.v1.OpenPortsResponse.PodsEntryR\x04pods\x1aK\n" +
+	"\x04pods\x18\x01 \x03(\v2%.skein.v1.OpenPortsResponse.PodsEntryR\x04pods\x12O\n" +
+	"\fhost_accepts\x18\x02 \x03(\v2,.skein.v1.OpenPortsResponse.HostAcceptsEntryR\vhostAccepts\x1aK\n" +
 	"\tPodsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12(\n" +
-	"\x05value\x18\x02 \x01(\v2\x12.skein.v1.PortListR\x05value:\x028\x01\"^\n" +
+	"\x05value\x18\x02 \x01(\v2\x12.skein.v1.PortListR\x05value:\x028\x01\x1a>\n" +
+	"\x10HostAcceptsEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\bR\x05value:\x028\x01\"\x9e\x01\n" +
 	"\bPortList\x12\x14\n" +
 	"\x05ports\x18\x01 \x03(\x05R\x05ports\x12\x1b\n" +
 	"\tudp_ports\x18\x02 \x03(\x05R\budpPorts\x12\x1f\n" +
 	"\vreports_udp\x18\x03 \x01(\bR\n" +
-	"reportsUdp\"\xe1\x02\n" +
+	"reportsUdp\x12>\n" +
+	"\vconnections\x18\x04 \x03(\v2\x1c.skein.v1.OutgoingConnectionR\vconnections\"B\n" +
+	"\x12OutgoingConnection\x12\x14\n" +
+	"\x05local\x18\x01 \x01(\tR\x05local\x12\x16\n" +
+	"\x06remote\x18\x02 \x01(\tR\x06remote\"\xe1\x02\n" +
 	"\x12RequestPageRequest\x12\x17\n" +
 	"\apod_uid\x18\x01 \x01(\tR\x06podUid\x12\x12\n" +
 	"\x04port\x18\x02 \x01(\x05R\x04port\x12\x10\n" +
@@ -667,7 +763,7 @@ func file_skein_v1_inspection_proto_rawDescGZIP() []byte {
 	return file_skein_v1_inspection_proto_rawDescData
 }
 
-var file_skein_v1_inspection_proto_msgTypes = make([]protoimpl.MessageInfo, 11)
+var file_skein_v1_inspection_proto_msgTypes = make([]protoimpl.MessageInfo, 13)
 var file_skein_v1_inspection_proto_goTypes = []any{
 	(*PrepareImagesRequest)(nil),  // 0: skein.v1.PrepareImagesRequest
 	(*NeededImage)(nil),           // 1: skein.v1.NeededImage
@@ -675,29 +771,33 @@ var file_skein_v1_inspection_proto_goTypes = []any{
 	(*OpenPortsRequest)(nil),      // 3: skein.v1.OpenPortsRequest
 	(*OpenPortsResponse)(nil),     // 4: skein.v1.OpenPortsResponse
 	(*PortList)(nil),              // 5: skein.v1.PortList
-	(*RequestPageRequest)(nil),    // 6: skein.v1.RequestPageRequest
-	(*RequestPageResponse)(nil),   // 7: skein.v1.RequestPageResponse
-	(*PageSummary)(nil),           // 8: skein.v1.PageSummary
-	nil,                           // 9: skein.v1.OpenPortsResponse.PodsEntry
-	nil,                           // 10: skein.v1.RequestPageRequest.HeadersEntry
+	(*OutgoingConnection)(nil),    // 6: skein.v1.OutgoingConnection
+	(*RequestPageRequest)(nil),    // 7: skein.v1.RequestPageRequest
+	(*RequestPageResponse)(nil),   // 8: skein.v1.RequestPageResponse
+	(*PageSummary)(nil),           // 9: skein.v1.PageSummary
+	nil,                           // 10: skein.v1.OpenPortsResponse.PodsEntry
+	nil,                           // 11: skein.v1.OpenPortsResponse.HostAcceptsEntry
+	nil,                           // 12: skein.v1.RequestPageRequest.HeadersEntry
 }
 var file_skein_v1_inspection_proto_depIdxs = []int32{
 	1,  // 0: skein.v1.PrepareImagesRequest.images:type_name -> skein.v1.NeededImage
-	9,  // 1: skein.v1.OpenPortsResponse.pods:type_name -> skein.v1.OpenPortsResponse.PodsEntry
-	10, // 2: skein.v1.RequestPageRequest.headers:type_name -> skein.v1.RequestPageRequest.HeadersEntry
-	8,  // 3: skein.v1.RequestPageResponse.content:type_name -> skein.v1.PageSummary
-	5,  // 4: skein.v1.OpenPortsResponse.PodsEntry.value:type_name -> skein.v1.PortList
-	0,  // 5: skein.v1.InspectionPeerService.PrepareImages:input_type -> skein.v1.PrepareImagesRequest
-	3,  // 6: skein.v1.InspectionPeerService.OpenPorts:input_type -> skein.v1.OpenPortsRequest
-	6,  // 7: skein.v1.InspectionPeerService.RequestPage:input_type -> skein.v1.RequestPageRequest
-	2,  // 8: skein.v1.InspectionPeerService.PrepareImages:output_type -> skein.v1.PrepareImagesResponse
-	4,  // 9: skein.v1.InspectionPeerService.OpenPorts:output_type -> skein.v1.OpenPortsResponse
-	7,  // 10: skein.v1.InspectionPeerService.RequestPage:output_type -> skein.v1.RequestPageResponse
-	8,  // [8:11] is the sub-list for method output_type
-	5,  // [5:8] is the sub-list for method input_type
-	5,  // [5:5] is the sub-list for extension type_name
-	5,  // [5:5] is the sub-list for extension extendee
-	0,  // [0:5] is the sub-list for field type_name
+	10, // 1: skein.v1.OpenPortsResponse.pods:type_name -> skein.v1.OpenPortsResponse.PodsEntry
+	11, // 2: skein.v1.OpenPortsResponse.host_accepts:type_name -> skein.v1.OpenPortsResponse.HostAcceptsEntry
+	6,  // 3: skein.v1.PortList.connections:type_name -> skein.v1.OutgoingConnection
+	12, // 4: skein.v1.RequestPageRequest.headers:type_name -> skein.v1.RequestPageRequest.HeadersEntry
+	9,  // 5: skein.v1.RequestPageResponse.content:type_name -> skein.v1.PageSummary
+	5,  // 6: skein.v1.OpenPortsResponse.PodsEntry.value:type_name -> skein.v1.PortList
+	0,  // 7: skein.v1.InspectionPeerService.PrepareImages:input_type -> skein.v1.PrepareImagesRequest
+	3,  // 8: skein.v1.InspectionPeerService.OpenPorts:input_type -> skein.v1.OpenPortsRequest
+	7,  // 9: skein.v1.InspectionPeerService.RequestPage:input_type -> skein.v1.RequestPageRequest
+	2,  // 10: skein.v1.InspectionPeerService.PrepareImages:output_type -> skein.v1.PrepareImagesResponse
+	4,  // 11: skein.v1.InspectionPeerService.OpenPorts:output_type -> skein.v1.OpenPortsResponse
+	8,  // 12: skein.v1.InspectionPeerService.RequestPage:output_type -> skein.v1.RequestPageResponse
+	10, // [10:13] is the sub-list for method output_type
+	7,  // [7:10] is the sub-list for method input_type
+	7,  // [7:7] is the sub-list for extension type_name
+	7,  // [7:7] is the sub-list for extension extendee
+	0,  // [0:7] is the sub-list for field type_name
 }
 
 func init() { file_skein_v1_inspection_proto_init() }
@@ -711,7 +811,7 @@ func file_skein_v1_inspection_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_skein_v1_inspection_proto_rawDesc), len(file_skein_v1_inspection_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   11,
+			NumMessages:   13,
 			NumExtensions: 0,
 			NumServices:   1,
 		},
