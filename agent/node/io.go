@@ -145,6 +145,7 @@ func (n *Node) latestAttempts(ctx context.Context, pod, name string, previous bo
 // report queues the Pod's current status for the leader.
 func (w *podWorker) report(ctx context.Context, pod *corev1.Pod, statuses []container.Status) {
 	w.node.archiveLogs(pod, statuses)
+	w.sendToJournal(ctx, pod, statuses)
 	v := view{
 		pod: pod, statuses: statuses, messages: w.lastOutput(ctx, pod, statuses), now: w.node.cfg.Now(),
 		waitingReasons: map[string]*waitingReason{}, health: map[string]health{},
@@ -181,6 +182,7 @@ func (w *podWorker) report(ctx context.Context, pod *corev1.Pod, statuses []cont
 		v.listening = w.portWatch.state.Load()
 	}
 	v.hostPaths = w.hostPathCondition(pod)
+	v.refused = w.refused.condition(pod, v.now)
 	v.resize = w.resize
 	v.nextImages = w.nextImagesCondition()
 	v.leased = w.node.leases.confirms(pod)

@@ -46,6 +46,8 @@ type podWorker struct {
 	seen           atomic.Pointer[corev1.Pod] // the same as pod, for use by other goroutines
 	portWatch      *portWatch                 // nil unless the ports are checked
 	hostPaths      hostPathWatch
+	refused        refusedCalls
+	journaled      map[container.ID]bool // the attempts whose output is being sent to the journal
 	record         *record
 
 	volumes atomic.Pointer[core.PodVolumes] // as of the last sync; nil before the first

@@ -107,8 +107,9 @@ func (r *records) forget(uid types.UID) {
 	if r.dir == "" {
 		return
 	}
-	for _, path := range []string{r.path(uid), atomicfile.TempPath(r.path(uid)), r.marker(uid), filepath.Join(r.dir, string(uid)+interruptedSuffix)} {
-		if err := os.Remove(path); err != nil && !errors.Is(err, fs.ErrNotExist) {
+	cursors := filepath.Join(r.dir, string(uid)+journalSuffix)
+	for _, path := range []string{r.path(uid), atomicfile.TempPath(r.path(uid)), r.marker(uid), filepath.Join(r.dir, string(uid)+interruptedSuffix), cursors} {
+		if err := os.RemoveAll(path); err != nil {
 			r.log.Warn("cannot remove record of deleted pod", "uid", string(uid), "err", err)
 		}
 	}

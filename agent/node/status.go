@@ -14,6 +14,7 @@ import (
 	"github.com/skein-dev/skein/agent/object/core"
 	"github.com/skein-dev/skein/agent/object/networking"
 	"github.com/skein-dev/skein/agent/object/podspec"
+	"github.com/skein-dev/skein/internal/project/discovery"
 	"github.com/skein-dev/skein/internal/project/hostpaths"
 	"github.com/skein-dev/skein/runtime/container"
 )
@@ -34,6 +35,7 @@ type view struct {
 	nextImages     *corev1.PodCondition      // see [podWorker.nextImagesCondition]; may be nil
 	listening      *listenState              // nil unless the ports are checked
 	hostPaths      *corev1.PodCondition      // see [podWorker.hostPathCondition]; may be nil
+	refused        *corev1.PodCondition      // see [refusedCalls.condition]; may be nil
 	resize         resizeState
 	leased         bool // see [leases.confirms]
 	hostIP         string
@@ -264,6 +266,9 @@ func setConditions(out *corev1.PodStatus, v view) {
 	if v.hostPaths != nil {
 		out.Conditions = append(out.Conditions, *v.hostPaths)
 	}
+	if v.refused != nil {
+		out.Conditions = append(out.Conditions, *v.refused)
+	}
 	if since := v.crashingSince(out); !since.IsZero() {
 		out.Conditions = append(out.Conditions, corev1.PodCondition{Type: core.PodCrashing, Status: corev1.ConditionTrue, LastTransitionTime: metav1.NewTime(since)})
 	}
@@ -292,7 +297,8 @@ func setConditions(out *corev1.PodStatus, v view) {
 // isComputed reports whether the node computes a condition anew for each status.
 func isComputed(t corev1.PodConditionType) bool {
 	switch t {
-	case corev1.PodInitialized, corev1.PodReady, corev1.ContainersReady, core.PodCrashing, networking.PodListening, hostpaths.ConditionVanished:
+	case corev1.PodInitialized, corev1.PodReady, corev1.ContainersReady, core.PodCrashing, networking.PodListening, hostpaths.ConditionVanished,
+		discovery.ConditionRefused:
 		return true
 	default:
 		return core.IsNextImagesCondition(t) || core.IsResizeCondition(t)

@@ -33,6 +33,9 @@ func (v view) explainCompose(ready *corev1.PodCondition, unready []string) {
 		if code, ok := v.stopped(name); ok {
 			ready.Reason = reasonStopped
 			ready.Message = fmt.Sprintf("container %s exited with code %d, and its restart policy leaves it stopped", name, code)
+			if containerspec.Attempts(name, v.statuses)[0].Stale {
+				ready.Message = fmt.Sprintf("the node has rebooted, and the restart policy of container %s leaves it stopped", name)
+			}
 			return
 		}
 		if v.health[name].failing && healthcheck.IsDocker(v.pod, name) {

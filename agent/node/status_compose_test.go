@@ -30,7 +30,9 @@ func TestDockerRestartPolicies(t *testing.T) {
 		"always":                  {want: restarts},
 		"no, success":             {policy: "no", want: succeeded},
 		"no, failure":             {policy: "no", last: container.Status{ExitCode: 1}, want: failed},
-		"no, reboot":              {policy: "no", last: container.Status{Stale: true}, want: restarts},
+		"no, reboot":              {policy: "no", last: container.Status{Stale: true, ExitCode: -1}, want: failed},
+		"no, resize":              {policy: "no", last: container.Status{Interrupted: true}, want: restarts},
+		"on-failure, reboot":      {policy: "on-failure", last: container.Status{Stale: true}, want: restarts},
 		"no, lost lease":          {policy: "no", last: container.Status{ExitCode: 137, LeaseLost: true}, want: restarts},
 		"on-failure, success":     {policy: "on-failure", want: succeeded},
 		"on-failure, failure":     {policy: "on-failure", attempt: 9, last: container.Status{ExitCode: 1}, want: restarts},
@@ -50,6 +52,23 @@ func TestDockerRestartPolicies(t *testing.T) {
 				t.Errorf("status = %+v; want no Pod IP and a terminated container if and only if stopped (stopped: %v)", pod.Status, stopped)
 			}
 		})
+	}
+}
+
+func TestFinishedServiceStaysStoppedAfterReboot(t *testing.T) {
+	t.Parallel()
+	for interrupted, wantStopped := range map[bool]bool{false: true, true: false} {
+		pod := composePod(map[string]string{"compose.skein.dev/restart.c": "on-failure"})
+		last := container.Status{ID: container.ID{Pod: "p", Name: "c"}, State: container.Exited, Interrupted: interrupted}
+		pod.Status = podStatus(view{pod: pod, statuses: []container.Status{last}})
+
+		last.Stale = true
+		for boot := range 2 {
+			pod.Status = podStatus(view{pod: pod, statuses: []container.Status{last}})
+			if stopped := pod.Status.ContainerStatuses[0].State.Terminated != nil; stopped != wantStopped {
+				t.Errorf("interrupted = %v, boot %d: stopped = %v", interrupted, boot, stopped)
+			}
+		}
 	}
 }
 

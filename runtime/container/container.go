@@ -106,7 +106,7 @@ type Spec struct {
 	// MessagePath is the file in which the container may write a termination message, which is
 	// reported as Status.Message. An empty path disables termination messages.
 	MessagePath string
-	LogLimit    int64 // bytes of logs kept on disk; 0 means 10 MiB in two files
+	LogLimit    int64 // bytes of logs kept on disk; 0 means 10 MiB in two files, and -1 none
 	// PIDTarget, if not zero, is a running container of the Pod whose PID namespace this container
 	// joins. This container is killed when that one exits.
 	PIDTarget ID   `json:",omitzero"`

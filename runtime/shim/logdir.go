@@ -62,7 +62,7 @@ func (d Dir) createPipeDir(id, tmp string) (string, error) {
 
 // LogOptions configures a container's log and standard streams.
 type LogOptions struct {
-	Limit    int64 // bytes to keep; 0 selects [DefaultLogLimit]
+	Limit    int64 // bytes to keep; 0 selects [DefaultLogLimit], and -1 discards the output
 	Input    bool  // create a stdin that the shim holds open
 	Terminal bool  // use a terminal, held by the shim, instead of the three streams
 }
@@ -86,7 +86,7 @@ func (d Dir) OpenLog(id string, opt LogOptions) (s Streams, err error) {
 	if err := d.RemoveLog(id); err != nil {
 		return s, err
 	}
-	if opt.Limit <= 0 {
+	if opt.Limit == 0 {
 		opt.Limit = DefaultLogLimit
 	}
 	tmp := filepath.Join(d.Logs(), ".new-"+id)

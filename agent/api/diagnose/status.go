@@ -440,6 +440,7 @@ func (dg *Diagnoser) summarize(o *Overview, silent map[string]bool, list func(ki
 					o.add(objectProblem(row.Key, "terminating", text).causedBy(nodeDownID(typed.Spec.NodeName)))
 				}
 				o.addVanishedHostPath(typed)
+				o.addRefusedCalls(typed)
 				if reason, owner := dg.closedPort(typed); reason != "" {
 					text := fmt.Sprintf("pod %s/%s: %s", typed.Namespace, typed.Name, reason)
 					o.add(objectProblem(row.Key, "port", text).causedBy(nodeDownID(owner.Name)))

@@ -26,6 +26,7 @@ import (
 	"github.com/skein-dev/skein/agent/object/release"
 	"github.com/skein-dev/skein/consensus"
 	"github.com/skein-dev/skein/consensus/state"
+	"github.com/skein-dev/skein/internal/project/discovery"
 	"github.com/skein-dev/skein/internal/project/hostpaths"
 	logv1 "github.com/skein-dev/skein/proto/log/v1"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
@@ -249,7 +250,8 @@ func (s *Server) checkPodAddress(node string, pod *corev1.Pod, status *corev1.Po
 
 func setByNode(t corev1.PodConditionType) bool {
 	switch t {
-	case corev1.PodInitialized, corev1.ContainersReady, corev1.PodReady, core.PodLeased, core.PodCrashing, networking.PodListening, hostpaths.ConditionVanished:
+	case corev1.PodInitialized, corev1.ContainersReady, corev1.PodReady, core.PodLeased, core.PodCrashing, networking.PodListening, hostpaths.ConditionVanished,
+		discovery.ConditionRefused:
 		return true
 	default:
 		return core.IsNextImagesCondition(t) || core.IsResizeCondition(t)

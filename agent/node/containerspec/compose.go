@@ -7,9 +7,11 @@ import (
 	"strings"
 
 	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/util/validation"
 
 	"github.com/skein-dev/skein/agent/object/podspec"
 	"github.com/skein-dev/skein/agent/object/release"
+	"github.com/skein-dev/skein/internal/project/mountopts"
 )
 
 // onComposeNetwork reports whether a Pod resolves names as a Docker container does.
@@ -64,7 +66,7 @@ func linkHosts(pod *corev1.Pod) string {
 // annotation.
 func composeHostNames(pod *corev1.Pod) string {
 	domain := pod.Annotations[podspec.AnnotationDomainname]
-	if domain == "" && pod.Annotations[podspec.AnnotationHostname] == "" {
+	if domain == "" && pod.Annotations[podspec.AnnotationHostname] == "" && replicaHostname(pod) == "" {
 		return ""
 	}
 	full := podHostname(pod)
@@ -75,4 +77,23 @@ func composeHostNames(pod *corev1.Pod) string {
 		return full + " " + first
 	}
 	return full
+}
+
+// replicaHostname returns the Pod's entry in podspec.AnnotationReplicaHostnames, or "".
+func replicaHostname(pod *corev1.Pod) string {
+	const maxHostname = 64
+
+	list := pod.Annotations[podspec.AnnotationReplicaHostnames]
+	if list == "" {
+		return ""
+	}
+	options, _ := mountopts.Parse(pod.Annotations[mountopts.Annotation]) // the mounts report errors
+	hasIndex := slices.ContainsFunc(pod.Spec.Volumes, func(v corev1.Volume) bool { return options[v.Name].PerReplica })
+
+	names := strings.Split(list, ",")
+	index := mountopts.Replica(pod.Annotations)
+	if !hasIndex || index >= len(names) || len(names[index]) > maxHostname || len(validation.IsDNS1123Subdomain(names[index])) > 0 {
+		return ""
+	}
+	return names[index]
 }

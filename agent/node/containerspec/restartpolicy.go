@@ -34,15 +34,19 @@ func LimitsRestarts(pod *corev1.Pod, name string) bool {
 // StaysStopped reports whether a container's Docker restart policy prevents a restart after its
 // attempt last has exited. The Pod of such a container remains in the Running phase.
 func StaysStopped(pod *corev1.Pod, m Member, last container.Status) bool {
-	// The policy applies only if the container exited by itself, not if the node stopped it or
-	// rebooted.
-	if last.State != container.Exited || last.Stale || last.Interrupted || last.LeaseLost || last.ExitCode < 0 {
+	if last.State != container.Exited || m.Role != RoleApp || pod.Spec.RestartPolicy != corev1.RestartPolicyAlways {
 		return false
 	}
-	if m.Role != RoleApp || pod.Spec.RestartPolicy != corev1.RestartPolicyAlways {
+
+	policy, limit := dockerRestartPolicy(pod, m.Name)
+	if last.Stale {
+		return policy == "no" || policy == "on-failure" && hadFinished(pod, last)
+	}
+	if last.Interrupted || last.LeaseLost || last.ExitCode < 0 { // it has not exited by itself
 		return false
 	}
-	switch policy, limit := dockerRestartPolicy(pod, m.Name); policy {
+
+	switch policy {
 	case "no":
 		return true
 	case "on-failure":
@@ -50,6 +54,14 @@ func StaysStopped(pod *corev1.Pod, m Member, last container.Status) bool {
 	default:
 		return false
 	}
+}
+
+// hadFinished reports whether an attempt from before a reboot was already left stopped. Its exit code does
+// not show that: a server may exit with 0 when the host shuts down while no agent runs.
+func hadFinished(pod *corev1.Pod, last container.Status) bool {
+	return slices.ContainsFunc(pod.Status.ContainerStatuses, func(s corev1.ContainerStatus) bool {
+		return s.Name == last.ID.Name && int(s.RestartCount) == last.ID.Attempt && s.State.Terminated != nil
+	})
 }
 
 // AllStopped reports whether StaysStopped holds for all containers of a Pod.

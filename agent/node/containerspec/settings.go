@@ -26,6 +26,9 @@ func applySettings(spec *container.Spec, pod *corev1.Pod, c *corev1.Container) e
 	}
 	spec.Umask = s.Umask
 	spec.LogLimit = s.LogBytes
+	if s.LogDriver == podspec.LogNone {
+		spec.LogLimit = -1
+	}
 	spec.GroupNames = s.Groups
 	spec.Security.RaisesLimits = s.RaisesLimits()
 	return nil

@@ -101,6 +101,9 @@ func (p NodeContext) hostname(pod *corev1.Pod) string {
 }
 
 func podHostname(pod *corev1.Pod) string {
+	if name := replicaHostname(pod); name != "" {
+		return name
+	}
 	if name := pod.Annotations[podspec.AnnotationHostname]; name != "" {
 		return name
 	}

@@ -31,6 +31,7 @@ func (s *socket) handler() http.Handler {
 		answer := s.routeOf(path)
 		reads := r.Method == http.MethodGet || r.Method == http.MethodHead
 		if answer == nil || !reads {
+			s.noteRefusal(r)
 			w.Header().Set("Connection", "close") // do not wait for a body
 			writeError(w, http.StatusForbidden, fmt.Errorf("%s %s is not allowed: this is skein's read-only discovery socket, "+
 				"which only describes containers and networks; it is not a Docker engine", r.Method, path))
@@ -49,6 +50,12 @@ func (s *socket) handler() http.Handler {
 			writeError(w, http.StatusServiceUnavailable, errors.New("this node has not received the list of services yet"))
 		}
 	})
+}
+
+func (s *socket) noteRefusal(r *http.Request) {
+	if s.cfg.Refused != nil {
+		s.cfg.Refused(s.sandbox.Pod, r.Method+" "+withoutVersion(r.URL.Path))
+	}
 }
 
 // withoutVersion removes a prefix such as /v1.24.

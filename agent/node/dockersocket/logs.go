@@ -72,6 +72,7 @@ func parseTime(text string) (time.Time, error) {
 // sendLogs answers /containers/ID/logs.
 func (s *socket) sendLogs(w http.ResponseWriter, r *http.Request, e *entry) {
 	if !s.view.Load().logs {
+		s.noteRefusal(r)
 		writeError(w, http.StatusForbidden, errors.New("skein's discovery socket serves logs only with a grant; an administrator can give it with: "+
 			discovery.LogsCommand(s.sandbox.Namespace)))
 		return

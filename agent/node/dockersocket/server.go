@@ -54,8 +54,10 @@ type Config struct {
 	Driver  Driver     // nil if the runtime has no sockets
 	Replica Replica
 	// Logs reads the log of a Pod on this node.
-	Logs   func(context.Context, *skeinv1.PodLogsRequest, func(*skeinv1.LogsResponse) error) error
-	Logger *slog.Logger
+	Logs func(context.Context, *skeinv1.PodLogsRequest, func(*skeinv1.LogsResponse) error) error
+	// Refused gets each call of a Pod that its socket refuses, as "METHOD PATH". It may be nil.
+	Refused func(pod, call string)
+	Logger  *slog.Logger
 }
 
 // A Server serves the sockets of one node. Without any, it is idle.

@@ -3,10 +3,12 @@ package podspec
 import (
 	"errors"
 	"fmt"
+	"net/url"
 	"regexp"
 	"strconv"
 	"strings"
 	"sync"
+	"unicode"
 
 	"github.com/skein-dev/skein/agent/object/schema"
 )
@@ -14,6 +16,16 @@ import (
 // AnnotationSettings, followed by a container's name, holds the Docker container settings that have
 // no Kubernetes field. It is set on a Pod or a Pod template; see [ParseSettings].
 const AnnotationSettings = "compose.skein.dev/settings."
+
+// AnnotationReplicaHostnames lists the host names of a service's first replicas, separated by commas. It
+// applies to the Pods that have volumes of their own, because only those have an index.
+const AnnotationReplicaHostnames = "compose.skein.dev/replica-hostnames"
+
+// The values of Settings.LogDriver.
+const (
+	LogJournald = "journald" // the output also goes to the host's journal
+	LogNone     = "none"     // the output is discarded
+)
 
 // DefaultPIDs limits the processes of a container, so that a fork bomb cannot exhaust the node.
 const DefaultPIDs = 4096
@@ -25,6 +37,9 @@ type Settings struct {
 	OOMScoreAdj *int
 	Umask       *uint32
 	LogBytes    int64
+	LogDriver   string   // LogJournald or LogNone
+	LogName     string   // Docker's name of the container, for the journal
+	LogTag      string   // see journal.Source
 	Groups      []string // supplementary groups, by their names in the image
 }
 
@@ -39,7 +54,8 @@ var cpuList = sync.OnceValue(func() *regexp.Regexp {
 })
 
 // ParseSettings parses space-separated NAME=VALUE pairs: pids, cpuset, oom-score-adj, umask (octal),
-// log-bytes and group, which may be repeated.
+// log-bytes, log-driver, log-name and log-tag (both escaped as in a URL's query), and group, which may be
+// repeated.
 func ParseSettings(text string) (Settings, error) {
 	var s Settings
 	for pair := range strings.FieldsSeq(text) {
@@ -57,6 +73,15 @@ func (s *Settings) set(name, value string) (err error) {
 		s.PIDs, err = parseBetween(value, 1, 1<<22) // the kernel's PID_MAX_LIMIT
 	case "log-bytes":
 		s.LogBytes, err = parseBetween(value, 1, 1<<40)
+	case "log-driver":
+		s.LogDriver = value
+		if value != LogJournald && value != LogNone {
+			return errors.New("must be journald or none")
+		}
+	case "log-name":
+		s.LogName, err = parseLine(value)
+	case "log-tag":
+		s.LogTag, err = parseLine(value)
 	case "oom-score-adj":
 		var n int64
 		n, err = parseBetween(value, -1000, 1000)
@@ -78,9 +103,18 @@ func (s *Settings) set(name, value string) (err error) {
 			return errors.New("must be a group name")
 		}
 	default:
-		return errors.New("must be pids, cpuset, oom-score-adj, umask, log-bytes or group")
+		return errors.New("must be pids, cpuset, oom-score-adj, umask, log-bytes, log-driver, log-name, log-tag or group")
 	}
 	return err
+}
+
+func parseLine(escaped string) (string, error) {
+	const maxBytes = 256
+	text, err := url.QueryUnescape(escaped)
+	if err != nil || len(text) > maxBytes || strings.ContainsFunc(text, unicode.IsControl) {
+		return "", fmt.Errorf("must be an escaped line of at most %d bytes", maxBytes)
+	}
+	return text, nil
 }
 
 func parseBetween(value string, low, high int64) (int64, error) {

@@ -19,6 +19,7 @@ type sink struct {
 	conns   []int  // console connections that have not sent a terminal yet
 
 	terminal    bool  // the container has a terminal, which is pipes[0]
+	discards    bool  // no output is stored
 	idle        bool  // the terminal is unused and is polled edge-triggered
 	maxFileSize int64 // size limit of each file
 	chunk       int   // bytes per read, so that a frame is much smaller than a file
@@ -36,6 +37,7 @@ func newSink(dir string) *sink {
 	if text, err := os.ReadFile(dir + "/" + shim.LimitFile); err == nil {
 		if n, err := strconv.ParseInt(strings.TrimSpace(string(text)), 10, 64); err == nil {
 			limit = max(n, minLimit)
+			s.discards = n < 0
 		}
 	}
 	s.maxFileSize = limit / 2
@@ -72,6 +74,9 @@ func (s *sink) close() {
 
 // write stores a frame, or counts it as lost.
 func (s *sink) write(frame []byte) {
+	if s.discards {
+		return
+	}
 	if s.file < 0 {
 		s.open()
 	}
