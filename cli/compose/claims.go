@@ -317,6 +317,11 @@ func (c *converter) nfsClaim(key string, options types.Options) string {
 			rest = append(rest, option)
 		}
 	}
+	// Docker passes the options to the kernel, whose default for this type is version 3. A server may export
+	// other paths with version 4.
+	if options["type"] == "nfs" && !slices.ContainsFunc(rest, setsNFSVersion) && !c.isFromEarlierRelease() {
+		rest = append(rest, "nfsvers=3")
+	}
 
 	modes := []corev1.PersistentVolumeAccessMode{corev1.ReadWriteMany}
 	volume := &corev1.PersistentVolume{ObjectMeta: c.meta(c.namespace+"-"+name, nil), Spec: corev1.PersistentVolumeSpec{
@@ -332,6 +337,11 @@ func (c *converter) nfsClaim(key string, options types.Options) string {
 		spec:  corev1.PersistentVolumeClaimSpec{AccessModes: modes, StorageClassName: new(""), VolumeName: volume.Name},
 	})
 	return name
+}
+
+func setsNFSVersion(option string) bool {
+	name, _, _ := strings.Cut(option, "=")
+	return slices.Contains([]string{"vers", "nfsvers", "minorversion", "v2", "v3", "v4", "v4.0", "v4.1", "v4.2"}, name)
 }
 
 // Volumes returns the names of the claims for named volumes and directories.

@@ -239,6 +239,7 @@ func convertSources(ctx context.Context, input *projectFiles, sources *sources, 
 		c.storedFiles = files
 		c.replicateDockersClients()
 		c.scale(options.Scale)
+		c.inherit()
 		c.warnUnset(settings)
 		c.warnRepeatedVariables()
 		return c

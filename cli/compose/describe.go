@@ -46,6 +46,9 @@ type DescribedService struct {
 	Replicas  int
 	Once      bool // skein runs it as a Job
 	Scheduled bool
+
+	// Keys has all keys of the service, as Compose has loaded them.
+	Keys *types.ServiceConfig
 }
 
 // A DescribedPort is a published port.
@@ -132,6 +135,7 @@ func (c *converter) describeService(s types.ServiceConfig) DescribedService {
 		return out
 	}
 
+	out.Keys = &s
 	out.Image = s.Image
 	if out.Image == "" {
 		out.Image = strings.ToLower(c.project.Name + "-" + s.Name)

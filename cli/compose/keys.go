@@ -37,8 +37,9 @@ var decisions = []decision{
 	refuse(svc, "models", "run the model as a service, and pass its address in a variable"),
 	unused(svc, "attach develop"),
 	honor(svc, "logging"),
-	warn(svc+".logging", "driver", `logs are stored on the node; read them with "skein logs"`).except("json-file local"),
-	warn(svc+".logging", "options", "logs are stored unmodified, up to a total size of max-size times max-file").except("max-size max-file compress"),
+	honor(svc+".logging", "driver").withNote("`json-file`, `local`, `none`, and `journald` for a project in place; see [Log drivers](docker-settings.md#log-drivers). " +
+		"Others are ignored with a warning"),
+	honor(svc+".logging", "options").withNote("`max-size`, `max-file`, `compress`, and `tag` for `journald`; others are ignored with a warning"),
 
 	// Start order, health and restarts.
 	honor(svc, "restart depends_on healthcheck"),
@@ -149,7 +150,7 @@ var decisions = []decision{
 	refuse(svc+".volumes", "image", "copy the files into the service's image"),
 	honor(svc+".volumes.bind", "create_host_path"),
 	unused(svc+".volumes.bind", "selinux"),
-	warn(svc+".volumes.bind", "propagation", "file systems that are mounted below the path later do not propagate").except("private rprivate"),
+	warn(svc+".volumes.bind", "propagation", "file systems that are mounted below the path later do not propagate").except("private rprivate slave rslave"),
 	refuse(svc+".volumes.bind", "recursive", "remove it, and mount the subdirectories that the service needs").except("enabled"),
 	honor(svc+".volumes.volume", "nocopy subpath"),
 	honor(svc+".volumes.tmpfs", "size mode"),

@@ -157,6 +157,7 @@ func (p *pod) network(spec *corev1.PodSpec) {
 	s := p.group[0]
 	spec.HostNetwork = s.NetworkMode == "host"
 	p.hostname(s, spec)
+	p.nameReplicas(s)
 	p.dns(s, spec)
 	links := p.links(s)
 	spec.HostAliases = p.extraHosts(s, links)

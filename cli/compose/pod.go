@@ -89,6 +89,7 @@ func (p *pod) add(s types.ServiceConfig) {
 	container.Env = p.environment(s)
 	container.Ports = p.ports(s)
 	container.VolumeMounts = p.mounts(s)
+	p.propagate(s, container.VolumeMounts)
 	container.ReadinessProbe = p.probe(s)
 	container.Resources = p.resources(s)
 	container.SecurityContext = p.securityContext(s)

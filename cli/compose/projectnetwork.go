@@ -21,6 +21,8 @@ type StoredNetwork struct {
 	// Source is the namespace whose data a preview copies, and SourceNetworks are its networks.
 	Source         string
 	SourceNetworks []composenet.Network
+	// SourceInherited has the inherited settings of Source.
+	SourceInherited map[string]composenet.Inherited
 }
 
 // A MovedNetwork replaces the stored records during a move from Docker.
@@ -93,6 +95,9 @@ func (c *converter) planNetworking(options Options) {
 
 	n.Spec = n.base
 	n.Spec.Isolated = true
+	if stored.Source != "" {
+		n.Spec.Inherited = inheritedHostnames(stored.SourceInherited)
+	}
 	n.Spec.ClusterAddresses = n.base.ClusterAddresses || n.Isolates
 	n.Spec.IPv6 = cmp.Or(n.base.IPv6, options.IPv6)
 	if n.Spec.IPv6 == nil && (n.New || !c.hasPorts()) {

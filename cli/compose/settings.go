@@ -3,6 +3,7 @@ package compose
 import (
 	"cmp"
 	"fmt"
+	"net/url"
 	"regexp"
 	"strconv"
 	"strings"
@@ -42,6 +43,7 @@ func (p *pod) settings(s types.ServiceConfig) {
 	if size := p.logBytes(s); size > 0 {
 		set("log-bytes", size)
 	}
+	p.logSettings(s, func(name, value string) { set(name, url.QueryEscape(value)) })
 	for _, group := range s.GroupAdd {
 		if _, err := strconv.Atoi(group); err != nil {
 			set("group", group)

@@ -77,6 +77,9 @@ func validateProject(p *schema.Problems, obj *ProjectNetwork) {
 	if obj.Spec.Origin != nil {
 		validateOrigin(p, obj.Spec.Origin)
 	}
+	if len(obj.Spec.Inherited) > maxEntries { // admission checks the values, once they are in a Pod template
+		p.Add("spec.inherited", "must have at most %d entries", maxEntries)
+	}
 	if len(obj.Spec.Networks) > maxEntries {
 		p.Add("spec.networks", "must have at most %d entries", maxEntries)
 		return
@@ -175,6 +178,10 @@ func (p *ProjectNetwork) DeepCopyObject() runtime.Object {
 	if p.Spec.Origin != nil {
 		out.Spec.Origin = new(*p.Spec.Origin)
 		out.Spec.Origin.RestrictedPorts = slices.Clone(p.Spec.Origin.RestrictedPorts)
+	}
+	out.Spec.Inherited = maps.Clone(p.Spec.Inherited)
+	for service, inherited := range out.Spec.Inherited {
+		out.Spec.Inherited[service] = inherited.Clone()
 	}
 
 	out.Status.Addresses = slices.Clone(p.Status.Addresses)

@@ -236,6 +236,7 @@ func (p *podOverrides) manifest(service map[string]any, namespace string) (docum
 	})
 	annotations, _ := output.Field(template, "metadata", "annotations").(map[string]any)
 	delete(annotations, spec.AnnotationRestartedAt)
+	compose.KeepOutput(annotations)
 	compose.RenewAnonymousVolumes(objSpec, annotations)
 	if p.user != "" {
 		if annotations == nil {

@@ -43,6 +43,8 @@ type ProjectSpec struct {
 	Networks []Network `json:"networks,omitempty"`
 	// Origin is nil unless the project has moved from Docker.
 	Origin *Origin `json:"origin,omitempty"`
+	// Inherited has the settings that the services had in Docker without a key in the file, by object name.
+	Inherited map[string]Inherited `json:"inherited,omitempty"`
 }
 
 // A Network is a network as a project declares it.

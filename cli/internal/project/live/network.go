@@ -48,6 +48,7 @@ func storedNetwork(ctx context.Context, opt *options.Options, cluster *client.Cl
 		if found, err := Network(ctx, cluster, source); err == nil { // the check of the preview reports errors
 			out.Source = source
 			out.SourceNetworks = found.Spec.Networks
+			out.SourceInherited = found.Spec.Inherited
 		}
 	}
 	if !out.Spec.Isolated {
