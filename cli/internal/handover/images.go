@@ -7,11 +7,15 @@ import (
 	"fmt"
 	"io"
 	"maps"
+	"net/url"
 	"os"
 	"path"
 	"slices"
 	"strings"
 	"syscall"
+
+	dockerref "github.com/distribution/reference"
+	"github.com/opencontainers/go-digest"
 
 	"github.com/skein-dev/skein/cli/compose"
 	"github.com/skein-dev/skein/cli/internal/client"
@@ -30,6 +34,9 @@ type Image struct {
 	Services  []string
 	Size      int64 // bytes
 	Local     bool  // it is from no registry, so it follows no tag
+	// Presumed means that it is Local too, unless its archive names the registry. The containerd store reports a
+	// repository digest for every image.
+	Presumed bool
 }
 
 // PlanImages returns the images that Docker has for a project's requests. A service without a container
@@ -48,12 +55,8 @@ func (h *Host) PlanImages(ctx context.Context, containers []dockerengine.Contain
 			image.Services = append(image.Services, r.Service)
 		}
 
-		id, err := runningImage(containers, image)
-		if err != nil {
-			return nil, err
-		}
-		found, err := h.Engine.Image(ctx, cmp.Or(id, image.Reference))
-		if dockerengine.IsNotFound(err) && id == "" {
+		found, err := h.findImage(ctx, containers, image)
+		if dockerengine.IsNotFound(err) {
 			continue
 		}
 		if err != nil {
@@ -65,15 +68,37 @@ func (h *Host) PlanImages(ctx context.Context, containers []dockerengine.Contain
 		built := slices.ContainsFunc(users[reference], func(r compose.ImageRequest) bool { return h.isBuilt(found, r) })
 		pulled := !built && isFromRegistry(found, reference)
 		image.Local = !pulled && !strings.Contains(reference, "@")
+		image.Presumed = pulled && dockerengine.UsesContainerdStore(h.Info) && !strings.Contains(reference, "@") && !isKnownPull(found, reference)
 		list = append(list, image)
 	}
 	return list, nil
 }
 
-// runningImage returns the ID of the image that the containers of some services have, or "". A running
+// findImage returns the image that the containers of some services have, or else that of their tag.
+func (h *Host) findImage(ctx context.Context, containers []dockerengine.Container, image Image) (dockerengine.Image, error) {
+	user, err := userOf(containers, image)
+	if err != nil {
+		return dockerengine.Image{}, err
+	}
+	if user == nil {
+		return h.Engine.Image(ctx, image.Reference)
+	}
+
+	// The containerd store deletes an image when a build takes its tag, even while a container has it.
+	found, err := h.Engine.Image(ctx, user.Image)
+	switch {
+	case !dockerengine.IsNotFound(err):
+		return found, err
+	case user.State.Running:
+		return found, clierr.Failed(`to run the current image, run "docker compose up -d" in the project's directory`,
+			"Docker no longer has the image that %s runs, as after a new build of %s", user.Name, image.Reference)
+	}
+	return h.Engine.Image(ctx, image.Reference)
+}
+
+// userOf returns a container of some services whose image skein takes, or nil. A running
 // container takes precedence, because one that has exited may be a leftover.
-func runningImage(containers []dockerengine.Container, image Image) (id string, _ error) {
-	var first *dockerengine.Container
+func userOf(containers []dockerengine.Container, image Image) (first *dockerengine.Container, _ error) {
 	for i, c := range containers {
 		if dockerengine.IsOneOff(c) || !slices.Contains(image.Services, dockerengine.Service(c)) {
 			continue
@@ -81,13 +106,12 @@ func runningImage(containers []dockerengine.Container, image Image) (id string, 
 		switch {
 		case first == nil, c.State.Running && !first.State.Running:
 			first = &containers[i]
-			id = c.Image
-		case c.State.Running && c.Image != id:
-			return "", clierr.Failed(`to give both the same version, run "docker compose up -d" in the project's directory`,
+		case c.State.Running && c.Image != first.Image:
+			return nil, clierr.Failed(`to give both the same version, run "docker compose up -d" in the project's directory`,
 				"the containers %s and %s run different versions of %s, but a project has one version of each tag", first.Name, c.Name, image.Reference)
 		}
 	}
-	return id, nil
+	return first, nil
 }
 
 // isBuilt reports whether an image comes from a build, whatever its RepoDigests are. A build key alone is no
@@ -110,10 +134,23 @@ func (h *Host) isBuilt(image dockerengine.Image, r compose.ImageRequest) bool {
 func isFromRegistry(image dockerengine.Image, reference string) bool {
 	repository := imagename.Repository(reference)
 	pulled := func(name string) bool { return imagename.Repository(compose.NormalizeImage(name)) == repository }
+	return slices.ContainsFunc(image.RepoDigests, pulled) || isKnownPull(image, reference)
+}
+
+// isKnownPull is like isFromRegistry, but does not trust the repository digests.
+func isKnownPull(image dockerengine.Image, reference string) bool {
+	repository := imagename.Repository(reference)
 	exported := func(name string) bool {
 		return strings.HasPrefix(compose.NormalizeImage(name), repository+":"+pulledTag)
 	}
-	return slices.ContainsFunc(image.RepoDigests, pulled) || slices.ContainsFunc(image.RepoTags, exported)
+	if image.Identity != nil {
+		for _, pull := range image.Identity.Pull {
+			if imagename.Repository(compose.NormalizeImage(pull.Repository)) == repository {
+				return true
+			}
+		}
+	}
+	return slices.ContainsFunc(image.RepoTags, exported)
 }
 
 // ImportImages stores images in the namespace of cluster, and unpacks them on the host's node.
@@ -129,26 +166,27 @@ func (h *Host) ImportImages(ctx context.Context, cluster *client.Cluster, list [
 func (h *Host) importImage(ctx context.Context, cluster *client.Cluster, image Image) error {
 	h.Printf("taking image %s (%s) from Docker", image.Reference, imagename.ShortID(image.ID))
 
-	// /tmp may be in memory. The file has no name, so that no interruption leaves it behind.
-	file, err := os.CreateTemp(cmp.Or(os.Getenv("TMPDIR"), "/var/tmp"), "skein-image-")
+	file, err := createUnnamed()
 	if err != nil {
 		return err
 	}
 	defer file.Close()
-	if err := os.Remove(file.Name()); err != nil {
-		return err
-	}
 
-	names := []string{imagename.FromDocker(cluster.Namespace, image.Reference, image.ID)}
-	if image.Local { // a pull of the tag must not ask a registry
-		names = append(names, imagename.InNamespace(cluster.Namespace, compose.NormalizeImage(image.Reference)))
+	sources, err := h.saveImage(ctx, image, file)
+	if errors.Is(err, errIncomplete) && dockerengine.UsesContainerdStore(h.Info) {
+		err = h.flattenImage(ctx, image, file)
 	}
-	err = h.saveImage(ctx, image, file)
 	if errors.Is(err, syscall.ENOSPC) {
 		return clierr.Failed("free some space, or set TMPDIR to a directory on another disk", "%s has no room for image %s", path.Dir(file.Name()), image.Reference)
 	}
 	if err != nil {
 		return fmt.Errorf("save image %s: %w", image.Reference, err)
+	}
+
+	names := []string{imagename.FromDocker(cluster.Namespace, image.Reference, image.ID)}
+	isUnconfirmed := image.Presumed && !slices.Contains(sources, sourceOf(image.Reference))
+	if image.Local || isUnconfirmed { // a pull of the tag must not ask a registry
+		names = append(names, imagename.InNamespace(cluster.Namespace, compose.NormalizeImage(image.Reference)))
 	}
 
 	// On a single server, each push would warn about its only copy. "skein status" reports a missing one.
@@ -163,16 +201,68 @@ func (h *Host) importImage(ctx context.Context, cluster *client.Cluster, image I
 	return nil
 }
 
-func (h *Host) saveImage(ctx context.Context, image Image, to io.Writer) error {
+// createUnnamed returns a temporary file that no interruption leaves behind. It avoids /tmp, which may be in memory.
+func createUnnamed() (*os.File, error) {
+	file, err := os.CreateTemp(cmp.Or(os.Getenv("TMPDIR"), "/var/tmp"), "skein-image-")
+	if err != nil {
+		return nil, err
+	}
+	if err := os.Remove(file.Name()); err != nil {
+		return nil, errors.Join(err, file.Close())
+	}
+	return file, nil
+}
+
+// sourceOf returns the repository of a reference in the form of nameImage.
+func sourceOf(name string) string {
+	named, err := dockerref.ParseNormalizedNamed(name)
+	if err != nil {
+		return ""
+	}
+	return (&url.URL{Host: dockerref.Domain(named)}).Hostname() + "/" + dockerref.Path(named)
+}
+
+// saveImage has the results of nameImage.
+func (h *Host) saveImage(ctx context.Context, image Image, to io.Writer) (sources []string, _ error) {
 	saved, err := h.Engine.Save(ctx, image.ID)
 	if err != nil {
-		return err
+		return nil, err
 	}
 	defer saved.Close()
 
 	report, erase := h.progress("reading")
 	defer erase()
 	return nameImage(to, io.TeeReader(saved, &meter{total: image.Size, report: report}))
+}
+
+// flattenImage replaces the contents of a file by an archive that has the image's files in one layer.
+func (h *Host) flattenImage(ctx context.Context, image Image, to *os.File) error {
+	h.Printf("  Docker cannot save all its layers, so skein takes its files as one layer")
+	found, err := h.Engine.Image(ctx, image.ID)
+	if err != nil {
+		return err
+	}
+	if err := to.Truncate(0); err != nil {
+		return err
+	}
+	if _, err := to.Seek(0, io.SeekStart); err != nil {
+		return err
+	}
+
+	files, err := createUnnamed()
+	if err != nil {
+		return err
+	}
+	defer files.Close()
+
+	report, erase := h.progress("reading")
+	defer erase()
+	written := &meter{total: image.Size, report: report}
+	digester := digest.SHA256.Digester()
+	if err := h.Engine.ExportImage(ctx, image.ID, io.MultiWriter(files, digester.Hash(), written)); err != nil {
+		return err
+	}
+	return writeFlatImage(to, found, io.NewSectionReader(files, 0, written.done), digester.Digest())
 }
 
 // Inspector returns a compose.Inspector that pins the services of imported images to them, whatever their

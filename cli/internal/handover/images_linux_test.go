@@ -3,8 +3,10 @@ package handover
 import (
 	"archive/tar"
 	"bytes"
+	"errors"
 	"fmt"
 	"io"
+	"slices"
 	"strings"
 	"testing"
 
@@ -100,13 +102,13 @@ func TestNameImageDropsTheIndex(t *testing.T) {
 	t.Parallel()
 	var saved, named bytes.Buffer
 	w := tar.NewWriter(&saved)
-	for name, text := range map[string]string{"index.json": "{}", "blobs/c": "config", "manifest.json": `[{"Config": "blobs/c", "RepoTags": null, "Layers": ["l"]}]`} {
+	for name, text := range map[string]string{"index.json": "{}", "blobs/c": "config", "l": "", "manifest.json": `[{"Config": "blobs/c", "RepoTags": null, "Layers": ["l"]}]`} {
 		w.WriteHeader(&tar.Header{Name: name, Size: int64(len(text))})
 		io.WriteString(w, text)
 	}
 	w.Close()
 
-	if err := nameImage(&named, &saved); err != nil {
+	if _, err := nameImage(&named, &saved); err != nil {
 		t.Fatal(err)
 	}
 	got := map[string]string{}
@@ -115,8 +117,27 @@ func TestNameImageDropsTheIndex(t *testing.T) {
 		text, _ := io.ReadAll(r)
 		got[h.Name] = string(text)
 	}
-	want := map[string]string{"blobs/c": "config", "manifest.json": `[{"Config":"blobs/c","RepoTags":["image:latest"],"Layers":["l"]}]`}
+	want := map[string]string{"blobs/c": "config", "l": "", "manifest.json": `[{"Config":"blobs/c","RepoTags":["image:latest"],"Layers":["l"]}]`}
 	if diff := cmp.Diff(want, got); diff != "" {
 		t.Errorf("archive (-want +got):\n%s", diff)
+	}
+}
+
+func TestNameImageReportsMissingLayersAndSources(t *testing.T) {
+	t.Parallel()
+	const index = `{"manifests": [{"annotations": {"containerd.io/distribution.source.registry.test": "app,team/app"}}]}`
+	for _, manifest := range []string{`null`, `[{"Config": "c", "Layers": ["missing"]}]`} {
+		var saved bytes.Buffer
+		w := tar.NewWriter(&saved)
+		for name, text := range map[string]string{"index.json": index, "c": "config", "manifest.json": manifest} {
+			w.WriteHeader(&tar.Header{Name: name, Size: int64(len(text))})
+			io.WriteString(w, text)
+		}
+		w.Close()
+
+		sources, err := nameImage(io.Discard, &saved)
+		if !errors.Is(err, errIncomplete) || !slices.Contains(sources, sourceOf("registry.test:5000/team/app:1")) || slices.Contains(sources, sourceOf("app")) {
+			t.Errorf("with the manifest %s: %v, %v", manifest, sources, err)
+		}
 	}
 }

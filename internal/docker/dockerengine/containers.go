@@ -35,6 +35,9 @@ func (c *Client) Containers(ctx context.Context, labels ...string) ([]Container,
 		if IsNotFound(err) {
 			continue // removed meanwhile
 		}
+		if err == nil {
+			err = c.followRebuild(ctx, &found)
+		}
 		if err != nil {
 			return nil, err
 		}

@@ -145,6 +145,7 @@ func Running(socket string) bool { return DaemonPID(socket) != 0 }
 type Client struct {
 	socket string
 	api    *client.Client
+	http   *http.Client // that api uses
 }
 
 // New returns the client of the engine at a socket. It sends no request. If socket is empty, every call
@@ -177,7 +178,7 @@ func NewWithDialer(socket string, dial func(context.Context) (net.Conn, error)) 
 	if err != nil {
 		panic(err) // the options are constant
 	}
-	return &Client{socket: socket, api: api}
+	return &Client{socket: socket, api: api, http: httpClient}
 }
 
 // A dialError passes through the library, which replaces the errors of package net by text.

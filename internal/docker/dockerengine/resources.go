@@ -35,6 +35,9 @@ func (c *Client) Image(ctx context.Context, reference string) (Image, error) {
 	result, err := c.api.ImageInspect(ctx, reference)
 	found := result.InspectResponse
 	found.Config = cmp.Or(found.Config, &dockerspec.DockerOCIImageConfig{})
+	if err == nil {
+		err = c.addManifests(ctx, &found)
+	}
 	return found, c.wrap(err, "inspect Docker image "+reference)
 }
 
