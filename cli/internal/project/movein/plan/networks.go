@@ -11,8 +11,6 @@ import (
 	"github.com/skein-dev/skein/internal/project/composenet"
 )
 
-const bridgeOption = "com.docker.network.bridge."
-
 // networkNames returns the sorted names of the networks that a project's containers or services use,
 // including the default bridge.
 func (c *Candidate) networkNames() []string {
@@ -65,7 +63,7 @@ func (in *Input) MovedNetwork(c *Candidate) *compose.MovedNetwork {
 	if !origin.HostGateway.IsValid() {
 		origin.HostGateway = dockerengine.DescribeNetwork(in.Networks[composenet.DefaultBridge], in.Node).Gateway
 	}
-	out.Spec = composenet.ProjectSpec{Origin: origin, IPv6: new(c.publishesOverIPv6()), Networks: c.addresses()}
+	out.Spec = composenet.ProjectSpec{Origin: origin, IPv6: new(c.publishesOverIPv6()), Networks: c.addresses(), Inherited: in.inherited(c)}
 	return out
 }
 
@@ -92,27 +90,13 @@ func (c *Candidate) addresses() []composenet.Network {
 	return spec.Networks
 }
 
-// checkNetworks refuses a project on a network whose behavior skein cannot keep.
+// checkNetworks compares the networks of a project with those of other projects and servers.
 func (p *Project) checkNetworks(in *Input) {
 	if p.Interrupted(in.Node) {
 		return
 	}
 
 	for _, name := range p.networkNames() {
-		n, exists := in.Networks[name]
-		isAlone := name == composenet.DefaultBridge && len(p.Description.Services) == 1
-		switch {
-		case !exists:
-		case n.Driver != dockerengine.BridgeDriver:
-			p.refuse("use a bridge network and publish the ports, or keep the project in Docker",
-				"the network %s has the driver %s, so its containers would lose their addresses on it", name, n.Driver)
-		case n.Options[bridgeOption+"enable_icc"] == "false" && !isAlone:
-			p.refuse("put the services on separate networks instead",
-				"the network %s separates its containers with enable_icc=false, but in skein they would reach each other", name)
-		case n.Options[bridgeOption+"enable_ip_masquerade"] == "false" && !n.Internal:
-			p.refuse("use an internal network instead, or remove the option",
-				"the network %s has enable_ip_masquerade=false, but in skein its services would connect from the node's address", name)
-		}
 		p.checkNetworkName(in, name)
 		if name == composenet.DefaultBridge {
 			p.noteBridgeNeighbors(in)

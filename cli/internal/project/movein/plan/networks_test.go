@@ -17,6 +17,8 @@ import (
 	"github.com/skein-dev/skein/internal/project/composenet"
 )
 
+const bridgeOption = "com.docker.network.bridge."
+
 var (
 	addrOf     = netip.MustParseAddr
 	equateNets = cmpopts.EquateComparable(netip.Addr{}, netip.Prefix{})

@@ -43,6 +43,7 @@ func (p *Project) checkContainers(in *Input) {
 			p.checkDifferences(compare(service, c, in.Images[c.Image]))
 		}
 	}
+	p.checkReports(in)
 }
 
 func (p *Project) checkDifferences(c *comparison) {
@@ -100,6 +101,26 @@ func (p *Project) planServices() {
 
 	if !p.Runs() {
 		p.note("the project is stopped in Docker, and skein starts it")
+	}
+	p.checkSomethingRuns()
+}
+
+// checkSomethingRuns refuses a project whose only services need more than the discovery socket.
+func (p *Project) checkSomethingRuns() {
+	var unmet []string
+	for _, service := range p.Description.Services {
+		needs := p.unmetNeed(service.Name)
+		switch {
+		case service.Inactive:
+		case needs != "":
+			unmet = append(unmet, needs)
+		case !p.IsLeftStopped(service.Name) && (!service.Once || service.Scheduled):
+			return
+		}
+	}
+
+	if len(unmet) > 0 && len(p.Problems) == 0 {
+		p.refuse(`keep it in Docker; if you no longer need it, remove it with "docker compose down"`, "none of its services would run: %s", strings.Join(unmet, "; "))
 	}
 }
 
