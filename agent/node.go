@@ -144,6 +144,7 @@ func (g *nodeGroup) newDiscovery() *dockersocket.Server {
 	driver, _ := g.runtime.driver.(dockersocket.Driver) // a simulated host has no sockets
 	return dockersocket.New(dockersocket.Config{
 		Node: g.cfg.Name, Address: g.cfg.Advertise.Addr(), Driver: driver, Replica: g.cluster.replica, Logger: g.cfg.Logger,
+		Refused: func(pod, call string) { g.NoteRefusedCall(pod, call) },
 		Logs: func(ctx context.Context, req *skeinv1.PodLogsRequest, send func(*skeinv1.LogsResponse) error) error {
 			return g.PodLogs(ctx, req, send)
 		},

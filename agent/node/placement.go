@@ -180,11 +180,12 @@ func (g *pathGrant) checkMayCreate(name string) error {
 	return nil
 }
 
-// limit returns the mount with the access of the grant. A read-only one receives no later mounts, which
-// could be writable.
+// limit returns the mount with the access of the grant. A read-only one receives later mounts only if the
+// grant allows that, because they could be writable.
 func (g *pathGrant) limit(m corev1.VolumeMount) *corev1.VolumeMount {
 	m.ReadOnly = g.request.ReadOnly
-	if m.ReadOnly && !g.anyPath {
+	propagates := g.project.Spec.Allows(inplace.Path{Path: g.request.Path, ReadOnly: true, Propagates: true}) && !amongDevices(&g.project.Spec, g.request.Path)
+	if m.ReadOnly && !g.anyPath && !propagates {
 		m.MountPropagation = nil
 	}
 	return &m

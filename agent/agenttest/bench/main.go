@@ -80,7 +80,7 @@ func run(ctx context.Context) error {
 	port := flag.Int("port", 7395, "host port for the lab's API")
 	machines := flag.Int("machines", 1000, "number of simulated agents, 1 to 60000")
 	backupMB := flag.Int("backup-mb", 2000, "size of the larger database in chapters backup-database, releases and directory-snapshots, at least 10; backup-files and directory-snapshots have 100 small files for each MB")
-	filesMB := flag.Int("files-mb", 10000, "size of the larger set of files in chapter backup-files, and of the volume in chapter move, at least 100; the busy volume has a fifth more")
+	filesMB := flag.Int("files-mb", 10000, "size of the larger set of files in chapters backup-files, move and convert-*, at least 100; the busy volume has a fifth more")
 	snapshotMB := flag.Int("snapshot-mb", 10000, "size of the data in chapter snapshots, at least 500")
 	revertMB := flag.Int("revert-mb", 1000, "size of the changes in chapter reverts, at least 1")
 	revertMirrors := flag.Int("revert-mirrors", 1, "number of mirrors in chapter reverts, 0 or 1")
@@ -215,6 +215,8 @@ var chapters = []chapter{
 	{"one-server-30", oneServer(fewProjects)},
 	{"one-server-100", oneServer(manyProjects)},
 	{"move", moves},
+	{"convert-path", convertPath},
+	{"convert-claim", convertClaim},
 	{"isolation", isolation},
 	{"relay", relayRates},
 	{"spread", spread},

@@ -24,7 +24,7 @@ func TestMoveWholeServer(t *testing.T) {
 	story := &serverStory{dockerServer: s, shop: s.startVisitor("shop"), gallery: s.startVisitor("gallery")}
 
 	// A conversion keeps each original under a new name.
-	const sumFiles = `find . -maxdepth 2 -type f ! -name '*.moved-to-skein-*' | sort | xargs sha256sum`
+	const sumFiles = `find . -maxdepth 2 -type f ! -path '*.moved-to-skein-*' | sort | xargs sha256sum`
 	files := s.sh(sumFiles)
 
 	const video = "/var/lib/docker/volumes/shop_uploads/_data/video"

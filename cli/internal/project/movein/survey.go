@@ -55,6 +55,10 @@ func (h *host) survey(ctx context.Context) (*plan.Input, error) {
 		return in, nil
 	}
 
+	in.Engine, err = h.readEngine(ctx, selected)
+	if err != nil {
+		return nil, err
+	}
 	for _, s := range selected {
 		c, err := h.readCandidate(ctx, in, s)
 		if err != nil {

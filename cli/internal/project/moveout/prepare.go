@@ -61,6 +61,9 @@ func (c *command) prepare(ctx context.Context, p *plan) (*dockerproject.Project,
 	}
 
 	// Docker does not sync its images, and would lose them in a power cut during the move.
+	if err := volumeswap.SyncFileSystem(dockerengine.ImageRoot(c.Info, dockerengine.ContainerdConfig)); err != nil {
+		return nil, err
+	}
 	return &record, volumeswap.SyncFileSystem(c.Info.DockerRootDir)
 }
 
@@ -104,7 +107,10 @@ func (c *command) createContainers(ctx context.Context, p *plan) error {
 	if err := c.recreateOriginals(ctx, p); err != nil || p.obstacle != nil {
 		return err
 	}
-	return c.runCompose(ctx, p, p.createCommand()...)
+	if err := c.runCompose(ctx, p, p.createCommand()...); err != nil {
+		return err
+	}
+	return c.keepHostnames(ctx, p)
 }
 
 func (c *command) giveImage(ctx context.Context, p *plan, e *handover.Export) error {

@@ -8,6 +8,7 @@ import (
 
 	"github.com/skein-dev/skein/cli/internal/clierr"
 	"github.com/skein-dev/skein/cli/internal/volumeswap"
+	"github.com/skein-dev/skein/internal/docker/dockerengine"
 	"github.com/skein-dev/skein/internal/storage/headroom"
 	"github.com/skein-dev/skein/internal/text/bytesize"
 )
@@ -51,7 +52,7 @@ func (c *command) checkRoom(plans []*plan, volumeDisk volumeswap.Disk) error {
 		for _, e := range p.images {
 			if e.InDocker == "" && !counted[e.Digest] {
 				counted[e.Digest] = true
-				errs = append(errs, add(dockerRoot, imageExpansion*e.Size))
+				errs = append(errs, add(dockerengine.ImageRoot(c.Info, dockerengine.ContainerdConfig), imageExpansion*e.Size))
 			}
 		}
 	}

@@ -42,6 +42,7 @@ type service struct {
 	node          string       // of one of its Pods
 	mounts        []live.Mount // of that Pod, so the claim of an anonymous volume may be that of any replica
 	indexes       []int        // the replica indexes of its Pods
+	hostnames     []string     // by replica index
 }
 
 // containerOf returns the position of the container that takes the place of the replica with an index, or -1. The
@@ -206,7 +207,7 @@ func (s *state) addWorkload(kind string, w *workload, pods []corev1.Pod) {
 		}
 		s.services = append(s.services, service{
 			name: c.Name, image: c.Image, digest: digests[c.Image], node: spec.Spec.NodeName,
-			replicas: replicas, indexes: indexes, scheduled: kind == "cronjobs",
+			replicas: replicas, indexes: indexes, hostnames: compose.Hostnames(spec), scheduled: kind == "cronjobs",
 			unready: shouldRun && !slices.ContainsFunc(pods, func(p corev1.Pod) bool { return isReady(&p, c.Name) }),
 			mounts:  slices.DeleteFunc(live.Mounts(&spec.Spec), func(m live.Mount) bool { return m.Container != c.Name }),
 		})

@@ -29,6 +29,8 @@ type Input struct {
 	VolumeRoot   string            // the directory of Docker's volumes
 	DefaultRules map[string]string // of the containers of Traefik, by ID
 
+	Engine Engine
+
 	HostPaths map[string]HostPath // at least the directories and bind mounts of the candidates, and Writable
 	Writable  []string            // the paths to which the candidates and the node's projects in place can write
 
