@@ -101,6 +101,20 @@ func TestMoveKeepsDockersSettings(t *testing.T) {
 	}
 }
 
+func TestMoveKeepsClosedPortsClosed(t *testing.T) {
+	s := startEmptyDockerServer(t, "")
+	s.addProject("leaky", `x-base: &base {image: "registry.test:5000/busybox", init: true, restart: always}
+services:
+  db: {<<: *base, command: "nc -ll -p 7000 -e cat"}
+  forwarder:
+    <<: *base
+    network_mode: host
+    command: [sh, -c, "grep -q /docker/containers/ /proc/self/mountinfo || nc -ll -p 7000 -e cat; sleep 9999"]`)
+
+	s.run(4, moveInCommand, "the server accepts connections at", "127.0.0.1:7000", "Docker runs leaky again")
+	s.expectInDocker("leaky")
+}
+
 // The cases of this test arise with the containerd image store, but each must work with both.
 func TestMoveTakesImagesFromEitherStore(t *testing.T) {
 	s := startEmptyDockerServer(t, "")
