@@ -496,7 +496,7 @@ func TestSocketOfAMonitorListsAllProjects(t *testing.T) {
 	s.start("uptime_kuma", "kuma", "kuma", "uptime_kuma_default").Mounts = socket
 
 	p := s.plan(t)
-	want := []Grant{{Proxy: "proxy", Listed: []string{"shop"}}, {Proxy: "uptime-kuma", Listed: []string{"proxy", "shop"}}}
+	want := []Grant{{Proxy: "proxy", Listed: []string{"shop"}}, {Proxy: "uptime-kuma", Listed: []string{"blog", "proxy", "shop"}}}
 	if diff := cmp.Diff(want, p.Grants, cmpopts.EquateEmpty()); diff != "" {
 		t.Error(diff)
 	}
