@@ -69,7 +69,7 @@ func TestPlanOfAnOrdinaryServer(t *testing.T) {
 		"web /srv/media stays in place, read-only", "published ports: 8081",
 		"traefik /var/run/docker.sock becomes the read-only discovery socket",
 		"db ./pgdata stays in place", "web volume shop_uploads is renamed", "cache anonymous volume /data is renamed",
-		"proxy and shop are connected", "stops any container of these projects", "can destroy a database",
+		"proxy and shop are connected", "stops any other container of these projects",
 	)
 	if got := p.Question(); got != "Move blog, proxy and shop to skein?" {
 		t.Errorf("question: %s", got)

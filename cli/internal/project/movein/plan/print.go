@@ -16,9 +16,8 @@ const switchText = `skein takes the images that Docker runs, so nothing is upgra
 starts the services and checks them. If the check fails, Docker gets the projects back with their newest data.
 Each volume stays readable in its old place, so your own backups keep saving its live data.`
 
-const guardText = `Afterwards, skein stops any container of these projects that Docker starts, and notifies you. Until it is stopped, such a
-container can write to the same directories, which can destroy a database. It is not stopped while skein's agent is down,
-or under another project name. So remove cron jobs and units that run "docker compose up".`
+const guardText = `Afterwards, "docker compose up" fails for a service with data, and skein stops any other container of these projects
+that Docker starts.`
 
 // String returns the plan as text.
 func (p *Plan) String() string {
