@@ -45,6 +45,12 @@ func TestNodeMountsOnlyWhatThePlacementGrants(t *testing.T) {
 		{name: "moving in", source: dir + "/data", edit: func(p *placement.ProjectPlacement) {
 			p.Status.Move = &inplace.Move{Phase: inplace.Copying, Volumes: []inplace.Volume{{Path: dir + "/data"}}}
 		}},
+		{name: "copied ahead", source: dir + "/data", mounted: true, edit: func(p *placement.ProjectPlacement) {
+			p.Status.Move = &inplace.Move{Phase: inplace.Syncing, Volumes: []inplace.Volume{{Path: dir + "/data"}}}
+		}},
+		{name: "above a path that is copied ahead", source: dir + "/data", edit: func(p *placement.ProjectPlacement) {
+			p.Status.Move = &inplace.Move{Phase: inplace.Syncing, Volumes: []inplace.Volume{{Path: dir + "/data/db"}}}
+		}},
 		{name: "above a converted path", source: dir + "/data", edit: func(p *placement.ProjectPlacement) {
 			p.Status.Volumes = []inplace.Volume{{Path: dir + "/data/db", Claim: "db"}}
 		}},
