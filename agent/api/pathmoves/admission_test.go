@@ -22,6 +22,7 @@ func (w *world) dialShop(role string) *connect.Client {
 
 func TestUsersMayMountOnlyThePlannedPaths(t *testing.T) {
 	w := newWorld(t)
+	w.MustApply(w.placement("shop", "data", "data/in", "app.conf:ro"))
 	user := skeinv1connect.NewClusterServiceClient(w.dialShop("edit"))
 	granted := w.deployment("shop", "new", "data")
 	edited := func(old, replacement string) string { return strings.Replace(granted, old, replacement, 1) }

@@ -24,7 +24,7 @@ func TestDashboardListsAllProjects(t *testing.T) {
 			s.startSocketUser(image)
 
 			p := s.plan(t)
-			want := []Grant{{Proxy: "board", Listed: []string{"proxy", "shop"}}, {Proxy: "proxy", Listed: []string{"shop"}}}
+			want := []Grant{{Proxy: "board", Listed: []string{"blog", "proxy", "shop"}}, {Proxy: "proxy", Listed: []string{"shop"}}}
 			if diff := cmp.Diff(want, p.Grants); diff != "" {
 				t.Error(diff)
 			}
@@ -44,7 +44,7 @@ func TestDashboardListsProjectsOfOtherMoves(t *testing.T) {
 			s.stopForMove(s.record(first, dockerproject.Moved, first))
 			s.Proxies = []string{first}
 
-			if diff := cmp.Diff(Grant{Proxy: "board", Listed: []string{"proxy", "shop"}}, s.plan(t).Grants[0]); diff != "" {
+			if diff := cmp.Diff(Grant{Proxy: "board", Listed: []string{"blog", "proxy", "shop"}}, s.plan(t).Grants[0]); diff != "" {
 				t.Error(diff)
 			}
 		})
