@@ -51,7 +51,7 @@ func (h Host) Remove(v View) error {
 	if err := unmount(v.Path); err != nil {
 		return err
 	}
-	if err := setImmutable(v.Path, false); err != nil && !errors.Is(err, fs.ErrNotExist) {
+	if err := SetImmutable(v.Path, false); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
 	return h.removeUnit(v)
@@ -103,7 +103,7 @@ func createMountPoint(path, aside string) error {
 	if err := os.MkdirAll(path, 0o755); err != nil {
 		return err
 	}
-	if err := setImmutable(path, true); err != nil {
+	if err := SetImmutable(path, true); err != nil {
 		return err
 	}
 	return errors.Join(atomicfile.SyncDir(path), atomicfile.SyncDir(filepath.Dir(path)))
@@ -112,8 +112,8 @@ func createMountPoint(path, aside string) error {
 // immutableFlag is FS_IMMUTABLE_FL.
 const immutableFlag = 0x10
 
-// setImmutable does nothing on a file system without that attribute.
-func setImmutable(path string, immutable bool) error {
+// SetImmutable sets that attribute of a directory. It does nothing on a file system without it.
+func SetImmutable(path string, immutable bool) error {
 	dir, err := os.Open(path)
 	if err != nil {
 		return err
