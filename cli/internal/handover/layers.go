@@ -102,9 +102,29 @@ func (h *Host) ContainersOf(ctx context.Context, name, namespace string) ([]dock
 	if err != nil {
 		return nil, err
 	}
+	return h.addOriginals(containers, namespace)
+}
+
+// WithOriginals adds the originals of all moved projects to Docker's containers. A later move needs their labels
+// and networks, for example to list them for a proxy.
+func (h *Host) WithOriginals(containers []dockerengine.Container, records []*dockerproject.Project) (_ []dockerengine.Container, err error) {
+	for _, r := range records {
+		if r.Node != h.Node || r.Phase != dockerproject.Moved {
+			continue
+		}
+		containers, err = h.addOriginals(containers, r.Namespace)
+		if err != nil {
+			return nil, err
+		}
+	}
+	return containers, nil
+}
+
+func (h *Host) addOriginals(containers []dockerengine.Container, namespace string) ([]dockerengine.Container, error) {
 	originals, err := h.Originals.Originals(namespace)
 	for _, o := range originals {
-		if !slices.ContainsFunc(containers, func(c dockerengine.Container) bool { return c.Name == o.Name }) {
+		exists := func(c dockerengine.Container) bool { return c.Name == o.Name && dockerengine.Project(c) != "" }
+		if !slices.ContainsFunc(containers, exists) {
 			containers = append(containers, o)
 		}
 	}

@@ -37,7 +37,7 @@ func TestJobsNeedAnAnswerOnATerminal(t *testing.T) {
 	} {
 		var out strings.Builder
 		s := &cmdutil.Session{}
-		s.Stdin = strings.NewReader(tt.answer)
+		s.Stdin = typed(t, tt.answer)
 		s.Stdout = &out
 		s.RawStderr = &out
 		s.InTTY = tt.answer != ""
@@ -51,4 +51,20 @@ func TestJobsNeedAnAnswerOnATerminal(t *testing.T) {
 			t.Errorf("%s: the output lacks the replacement:\n%s", name, &out)
 		}
 	}
+}
+
+// typed returns a standard input with a text.
+func typed(t *testing.T, text string) *os.File {
+	t.Helper()
+	r, w, err := os.Pipe()
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { r.Close() })
+	defer w.Close()
+
+	if _, err := w.WriteString(text); err != nil {
+		t.Fatal(err)
+	}
+	return r
 }
