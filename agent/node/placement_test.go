@@ -21,7 +21,7 @@ import (
 func TestNodeMountsOnlyWhatThePlacementGrants(t *testing.T) {
 	dir, err := filepath.EvalSymlinks(t.TempDir())
 	renamed := inplace.AsideName(dir+"/db", false, time.Now())
-	if err := errors.Join(err, os.Mkdir(dir+"/data", 0o755), os.Symlink(t.TempDir(), dir+"/data/link"), os.Mkdir(renamed, 0o755)); err != nil {
+	if err := errors.Join(err, os.Mkdir(dir+"/data", 0o755), os.Symlink(t.TempDir(), dir+"/data/link"), os.MkdirAll(renamed, 0o755)); err != nil {
 		t.Fatal(err)
 	}
 
