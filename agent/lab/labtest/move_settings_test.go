@@ -129,7 +129,7 @@ func TestMoveTakesImagesFromEitherStore(t *testing.T) {
 		tar -c config.json layer.tar manifest.json | docker load`)
 	s.addProject("pulled", `services: {shares: {image: "registry.test:5000/app:latest", `+sleeps+`}, loaded: {image: ana/loaded, `+sleeps+`}}`)
 
-	s.sh(`mkdir same changed; printf 'FROM ana/loaded\nRUN echo 1 >/v\n' | tee same/Dockerfile >changed/Dockerfile; echo 'ENV A=1' >>changed/Dockerfile
+	s.sh(`mkdir same changed; printf 'FROM registry.test:5000/busybox\nRUN echo 1 >/v\n' | tee same/Dockerfile >changed/Dockerfile; echo 'ENV A=1' >>changed/Dockerfile
 		docker build --quiet --tag ana/same same; docker build --quiet --tag ana/changed changed`)
 	s.addProject("same", `services: {app: {image: ana/same, `+sleeps+`}}`)
 	s.addProject("changed", `services: {app: {image: ana/changed, `+sleeps+`}}`)

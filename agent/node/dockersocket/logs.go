@@ -178,9 +178,11 @@ func (l *logWriter) write(msg *skeinv1.LogsResponse) error {
 }
 
 func (l *logWriter) appendFrame(frames []byte, line *skeinv1.LogsResponse) []byte {
-	stream, selected := byte(1), l.stdout
+	stream := byte(1)
+	selected := l.stdout
 	if line.GetStderr() {
-		stream, selected = 2, l.stderr
+		stream = 2
+		selected = l.stderr
 	}
 	if !selected {
 		return frames

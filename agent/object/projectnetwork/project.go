@@ -44,6 +44,7 @@ func ProjectKind() *kind.Kind {
 			schema.Accept("spec.networks.name", "spec.networks.subnet", "spec.networks.gateway", "spec.networks.addresses"),
 			schema.Accept("spec.origin.node", "spec.origin.hostGateway", "spec.origin.relayed"),
 			schema.Accept("spec.origin.restrictedPorts.port", "spec.origin.restrictedPorts.protocol"),
+			schema.AcceptAll("spec.inherited"),
 			schema.ClusterSets("status"),
 		},
 	}, kind.Parts[ProjectNetwork]{

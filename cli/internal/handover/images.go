@@ -123,7 +123,7 @@ func (h *Host) isBuilt(image dockerengine.Image, r compose.ImageRequest) bool {
 	case !dockerengine.UsesContainerdStore(h.Info):
 		return false
 	case image.Identity != nil && len(image.Identity.Pull)+len(image.Identity.Build) > 0:
-		return len(image.Identity.Pull) == 0
+		return len(image.Identity.Build) > 0 // BuildKit also records a pull of a local image that another one is built on
 	}
 
 	// This store has RepoDigests for all images. Compose labels those that it builds.

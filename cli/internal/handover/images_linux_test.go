@@ -80,6 +80,7 @@ func TestImageWithBuildKeyFollowsItsTagUnlessBuilt(t *testing.T) {
 		"containerd: pulled":              {true, dockerengine.Image{RepoDigests: digests}, false},
 		"containerd: built by Compose":    {true, dockerengine.Image{RepoDigests: digests, Config: byCompose}, true},
 		"containerd: recorded as a build": {true, dockerengine.Image{RepoDigests: digests, Identity: wasBuilt}, true},
+		"containerd: base of a build":     {true, dockerengine.Image{RepoDigests: digests, Identity: &image.Identity{Build: wasBuilt.Build, Pull: wasPulled.Pull}}, true},
 		"containerd: recorded as a pull":  {true, dockerengine.Image{RepoDigests: digests, Config: byCompose, Identity: wasPulled}, false},
 	} {
 		h, engine, _ := newHost(t)
