@@ -233,7 +233,8 @@ func (h localHost) copyPath(ctx context.Context, req *skeinv1.CopyPathRequest, p
 
 	exportCtx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	stopping, stopped := make(chan struct{}), make(chan struct{})
+	stopping := make(chan struct{})
+	stopped := make(chan struct{})
 	go func() {
 		if h.followPhases(exportCtx, req.GetStep(), stopping, stopped) != nil {
 			cancel()
