@@ -94,7 +94,7 @@ func (l *Lab) removeFiles(context.Context) error {
 	if err := l.removeStorage(); err != nil {
 		return err
 	}
-	if err := removeTree(l.dir); err != nil {
+	if err := os.RemoveAll(l.dir); err != nil {
 		return err
 	}
 	for dir := rootDir; dir != "/run"; dir = filepath.Dir(dir) {

@@ -281,7 +281,7 @@ func (l *Lab) rejoin(ctx context.Context, n *node) error {
 	if err := l.stopDisks(ctx, n.Name); err != nil {
 		return err
 	}
-	if err := errors.Join(logfiles.Remove(l.dataDir(n)), removeTree(l.nodeDir(n))); err != nil {
+	if err := errors.Join(logfiles.Remove(l.dataDir(n)), os.RemoveAll(l.nodeDir(n))); err != nil {
 		return err
 	}
 	n.Joined = false

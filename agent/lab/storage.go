@@ -197,7 +197,7 @@ func removeStorageDir(path string) error {
 		if entry.Name() == storageFile {
 			continue
 		}
-		if err := os.RemoveAll(filepath.Join(path, entry.Name())); err != nil {
+		if err := removeTree(filepath.Join(path, entry.Name())); err != nil {
 			return err
 		}
 	}
