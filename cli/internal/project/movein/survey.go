@@ -35,6 +35,11 @@ func (h *host) survey(ctx context.Context) (*plan.Input, error) {
 		return nil, err
 	}
 
+	containers, err = h.WithOriginals(containers, records)
+	if err != nil {
+		return nil, err
+	}
+
 	in := &plan.Input{
 		Node: h.Node, Records: records, Containers: containers, VolumeRoot: filepath.Join(h.Info.DockerRootDir, "volumes"),
 		Images: map[string]dockerengine.Image{}, Volumes: map[string]plan.DockerVolume{}, DefaultRules: map[string]string{},
