@@ -54,6 +54,9 @@ func (t *transfer) copyAhead(ctx context.Context, d *directory) error {
 
 func (t *transfer) take(ctx context.Context, d *directory, v dockerproject.Volume) error {
 	t.copies.drop(d.outgoing())
+	if t.project.SkeinRan && !exists(d.own) && !exists(d.given()) { // the claim has got another volume
+		return removeAll(d.outgoing())
+	}
 	lost := t.project.SkeinRan && !exists(d.own) && d.wasDeleted()
 
 	var err error

@@ -33,6 +33,8 @@ type Cluster interface {
 	Record(ctx context.Context, projects ...*dockerproject.Project) error
 	// UpdatedService returns a service whose image is not that of any of its recorded containers, or "".
 	UpdatedService(ctx context.Context, p *dockerproject.Project) (string, error)
+	// ReplacedClaim returns a claim that no longer has the directory that the move has given it, or "".
+	ReplacedClaim(ctx context.Context, p *dockerproject.Project) (string, error)
 	// StopPods returns the containers with data that were killed, as far as the nodes have reported them.
 	StopPods(ctx context.Context, namespace string) (killed []string, err error)
 	// Transfer performs a step on the local volumes of a project. Each call of progress has one argument set.

@@ -54,7 +54,7 @@ func (m *Move) checkContainers(ctx context.Context) error {
 	if !m.Group[0].SkeinRan { // skein may lack some of the data
 		return nil
 	}
-	for _, find := range []func(context.Context) (string, error){m.findMissing, m.findUpdate} {
+	for _, find := range []func(context.Context) (string, error){m.findMissing, m.findUpdate, m.findReplaced} {
 		obstacle, err := find(ctx)
 		if err != nil {
 			return err
@@ -77,6 +77,21 @@ func (m *Move) findUpdate(ctx context.Context) (string, error) {
 		}
 		if service != "" {
 			return "service " + service + " of " + p.Namespace + " has got another image than its container has", nil
+		}
+	}
+	return "", nil
+}
+
+// findReplaced describes a volume that was restored, converted or moved in skein, so that the node cannot give
+// its directory back. It returns "" if there is none.
+func (m *Move) findReplaced(ctx context.Context) (string, error) {
+	for _, p := range m.Group {
+		claim, err := m.Cluster.ReplacedClaim(ctx, p)
+		if err != nil {
+			return "", err
+		}
+		if claim != "" {
+			return "volume " + claim + " of " + p.Namespace + " is no longer the directory that came from Docker", nil
 		}
 	}
 	return "", nil

@@ -91,6 +91,15 @@ func TestFallbackDoesNotWriteToAnUnmountedAnonymousVolume(t *testing.T) {
 	w.expectInSkein()
 }
 
+func TestFallbackLeavesARestoredVolumeToAMoveOut(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t, dockerproject.InStarting)
+	w.replaced = "queue"
+
+	expectKept(t, fallBack(t.Context(), w.move()), "volume queue of shop is no longer the directory")
+	w.expectInSkein()
+}
+
 func TestFallbackStartsNoOldImageOnNewerData(t *testing.T) {
 	t.Parallel()
 	for _, updatedAt := range []string{"", "record " + string(dockerproject.FallbackStopping)} {

@@ -6,6 +6,7 @@ import (
 	"io"
 
 	"github.com/skein-dev/skein/cli/internal/client"
+	"github.com/skein-dev/skein/cli/internal/project/live"
 	"github.com/skein-dev/skein/internal/docker/dockerproject"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
@@ -63,4 +64,21 @@ func (r *remote) Transfer(ctx context.Context, namespace string, step dockerproj
 			progress(msg.GetCopiedBytes(), msg.GetNotice())
 		}
 	})
+}
+
+func (r *remote) ReplacedClaim(ctx context.Context, p *dockerproject.Project) (string, error) {
+	list, err := r.cluster.ListVolumes(ctx, &skeinv1.ListVolumesRequest{Namespace: p.Namespace})
+	if err != nil {
+		return "", err
+	}
+
+	current := live.VolumesByClaim(list.GetVolumes())
+	for _, v := range p.Volumes {
+		info := current[v.Claim]
+		isSame := info.GetVolume() == v.ID && info.GetNode() == p.Node && info.GetMirror() == nil
+		if v.ID != "" && !isSame {
+			return v.Claim, nil
+		}
+	}
+	return "", nil
 }

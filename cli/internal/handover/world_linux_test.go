@@ -36,6 +36,7 @@ type world struct {
 	podsRun  bool
 	deleted  bool
 	updated  string                  // the service that has another image in skein
+	replaced string                  // the claim that has another volume
 	fail     func(step string) error // may be nil
 }
 
@@ -190,6 +191,10 @@ func (w *world) UpdatedService(context.Context, *dockerproject.Project) (string,
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	return w.updated, nil
+}
+
+func (w *world) ReplacedClaim(context.Context, *dockerproject.Project) (string, error) {
+	return w.replaced, nil
 }
 
 func (w *world) StopPods(context.Context, string) ([]string, error) {
