@@ -31,7 +31,7 @@ func convertClaim(ctx context.Context, b *bench) error {
 		if err := l.applyChurner(dir, "--in-place=false"); err != nil {
 			return "", err
 		}
-		return "data", os.RemoveAll(filepath.Join(dir, "data"))
+		return "dir-data", os.RemoveAll(filepath.Join(dir, "data"))
 	})
 }
 

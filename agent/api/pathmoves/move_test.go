@@ -107,7 +107,7 @@ func TestFailureBeforeTheStopLeavesThePodsAlone(t *testing.T) {
 	pod := w.runningPod()
 	w.Put(pod)
 	w.disk.onCatchUp = func(_ context.Context, dir string) error {
-		if _, err := os.Stat(dir + "/order"); err != nil {
+		if _, err := os.Stat(dir + "/order"); os.IsNotExist(err) {
 			return nil // the copy of app.conf waits for that of data
 		}
 		return errors.New("no space left on device")

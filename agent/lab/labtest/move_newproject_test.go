@@ -35,7 +35,7 @@ func TestMoveNewProjectsStayInPlace(t *testing.T) {
 	// A second project from the same directory never writes to the data of the first.
 	s.run(1, "cd blog; skein apply -p staging --in-place", "both would write to /srv/stacks/blog/data")
 	expectCopied("staging", "cd blog; skein apply -p staging", "gets copies of its local files, because project blog mounts /srv/stacks/blog/data")
-	expectCopied("pr-1", "cd blog; skein apply -p pr-1 --ttl 1h")
+	expectCopied("pr-1", "cd blog; skein apply -p pr-1 --data-from blog")
 	expectCopied("wiki", "cd wiki; skein apply --in-place=false")
 	expectCopied("wiki-test", "cd wiki; skein apply -p wiki-test", "project wiki copies its files from /srv/stacks/wiki")
 

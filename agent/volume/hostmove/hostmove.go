@@ -231,7 +231,7 @@ func createHolder(aside string) error {
 	if err != nil {
 		return err
 	}
-	defer parent.Close()
+	defer func() { _ = parent.Close() }() // it only names the directory
 	info, err := parent.Stat(".")
 	if err != nil {
 		return err
