@@ -145,7 +145,7 @@ func TestMoveLeavesInertContainers(t *testing.T) {
 	s.visit("skein", "resumed")
 
 	s.tryRun(prune)
-	s.run(0, "mv keep/compose.yaml .; "+moveOutCommand+"; mv compose.yaml keep", "Docker starts its old containers")
+	s.run(0, "mv keep/compose.yaml keep/gone; "+moveOutCommand+"; mv keep/gone keep/compose.yaml", "Docker starts its old containers")
 	s.visit("docker compose", "returned")
 	if after := s.sh(describe); after != before {
 		t.Errorf("the containers have changed from\n%s\nto\n%s", before, after)

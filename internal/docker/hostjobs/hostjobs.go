@@ -284,7 +284,11 @@ var interpreters = []string{"sh", "bash", "dash", "zsh", "ash", ".", "source"}
 // scriptAt returns the script that a word names, or "".
 func (s *search) scriptAt(c command, i int) string {
 	name := c.words[i].value
-	isInterpreted := i > 0 && slices.Contains(interpreters, path.Base(c.words[i-1].value))
+	program := i - 1
+	for program > 0 && strings.HasPrefix(c.words[program].value, "-") {
+		program--
+	}
+	isInterpreted := program >= 0 && slices.Contains(interpreters, path.Base(c.words[program].value))
 	candidates := []string{c.shell.resolve(name)}
 	if !strings.Contains(name, "/") && !isInterpreted {
 		candidates = []string{"/usr/local/sbin/" + name, "/usr/local/bin/" + name, c.shell.variables["HOME"] + "/bin/" + name}

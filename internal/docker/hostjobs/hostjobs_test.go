@@ -88,6 +88,8 @@ func TestFilesAndTheirScripts(t *testing.T) {
 		"/home/ana/log":                "docker exec notes_db true\n",
 		"/home/ana/unused.sh":          "#!/bin/sh\ndocker exec notes_db true\n",
 		"/etc/cron.daily/dump":         "#!/bin/sh\nsave notes_db\n",
+		"/etc/crontab":                 "@daily root /bin/sh -e -u /srv/plain\n",
+		"/srv/plain":                   "docker restart notes_db\n",
 		"/etc/cron.daily/dump~":        "#!/bin/sh\ndocker exec notes_db true\n",
 		"/usr/local/bin/save":          "#!/bin/sh\ndocker cp \"$1:/data\" /srv\n",
 
@@ -99,6 +101,7 @@ func TestFilesAndTheirScripts(t *testing.T) {
 		`/etc/systemd/system/notes.service:2: ExecStart=-skein -p notes restart db`,
 		`/home/ana/notes/backup.sh:4: skein -p notes exec -T db -- pg_dump`,
 		`/home/ana/notes/backup.sh:6: use "skein -p notes exec -T web -- COMMAND"`,
+		`/srv/plain:1: skein -p notes restart db`,
 		`/usr/local/bin/save:2: use "skein -p notes cp", with deploy/db in place of the container`,
 		`/var/spool/cron/crontabs/ana:6: @hourly cd notes && skein -p notes restart`,
 	}
