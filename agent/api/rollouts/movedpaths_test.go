@@ -98,3 +98,34 @@ func TestHistoryOffersNoDataThatAMoveHasMadeUnreachable(t *testing.T) {
 		})
 	}
 }
+
+func TestEarlierReleaseKeepsTheCurrentUpload(t *testing.T) {
+	t.Parallel()
+	term := controller.NewTerm(leadertest.New(t, "n1").TermConfig(), slog.New(slog.DiscardHandler))
+	defer term.Close()
+	w := apitest.StartOn(t, apitest.SharedConsensus(term.Store, term.Consensus.Commit))
+	recordRelease(t, term, w, placedService(true), nil)
+
+	// An apply after the conversion has replaced the first Secret with a version.
+	w.Put(&placement.ProjectPlacement{
+		ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: inplace.Name, UID: "placement"}, Spec: inplace.Spec{Node: "n1"},
+		Status: inplace.Status{Uploads: []inplace.Upload{{Path: "/srv/data", Secret: "dir-data"}}},
+	})
+	live := placedService(true)
+	live.Spec.Template.Spec.Volumes[1].VolumeSource = corev1.VolumeSource{Secret: &corev1.SecretVolumeSource{SecretName: "dir-data-version"}}
+	w.Put(live)
+	w.Put(&corev1.Secret{ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: "dir-data-version", UID: "secret"}})
+
+	h, err := object.ReadHistory(term.Store, object.ProjectHistoryKey("default"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	saved, err := history.ReadObjects(term.Store, term.Sealer, h, 1)
+	if err != nil || len(saved) != 2 {
+		t.Fatalf("got %d objects, %v; want the service and its Secret", len(saved), err)
+	}
+	mounted := saved[0].(*appsv1.Deployment).Spec.Template.Spec.Volumes[1].Secret.SecretName
+	if mounted != "dir-data-version" || saved[1].GetName() != mounted {
+		t.Errorf("the release mounts secret/%s, and has secret/%s", mounted, saved[1].GetName())
+	}
+}

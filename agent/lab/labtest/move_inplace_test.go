@@ -127,10 +127,12 @@ func TestMoveInPlaceAndMirror(t *testing.T) {
 	}
 	s.expect(0, "skein apply")
 
-	// Each apply uploads the read-only file, and an undo returns it.
+	// Each apply uploads the read-only file. An undo returns it, unless its release predates the conversion.
 	s.expect(0, asCI("echo edited >site.conf; skein apply && skein exec shell -- cat /site.conf"), "edited")
 	s.expect(0, "skein rollout undo --yes && skein exec shell -- cat /site.conf", "setting")
 	s.expect(2, asCI("rm site.conf; skein apply"), "each apply uploads it")
+	s.expect(0, "echo again >site.conf; skein apply && skein rollout undo --yes --to-revision 3 && skein restart shell && skein exec shell -- cat /site.conf", "again")
+	s.expect(0, "skein apply")
 
 	s.expect(0, "skein volume mirror --off . --yes", "/srv/stacks/notes/pgdata is in place on h1")
 	notes.verify("the move back")

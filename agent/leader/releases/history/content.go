@@ -93,7 +93,10 @@ func ReadObjects(rows object.Getter, sealer object.Sealer, h *release.History, n
 		template, _ := object.PodTemplateOf(workload)
 		placed.Apply(template)
 	}
-	return list, err
+	if placed == nil || len(placed.Status.Uploads) == 0 {
+		return list, err
+	}
+	return withCurrentUploads(rows, sealer, list)
 }
 
 func decodeObjects(data []byte) (plan.Objects, error) {
