@@ -190,8 +190,11 @@ func TestMoveSurvivesAPurgeOfDocker(t *testing.T) {
 	notes := s.startVisitor("notes")
 	s.run(0, moveInCommand)
 
-	s.run(0, "DEBIAN_FRONTEND=noninteractive apt-get purge --yes --quiet docker.io")
-	s.tryRun("rm -rf /var/lib/docker")
+	// The first attempt deletes all but the volumes, whose views then end.
+	const purge = "DEBIAN_FRONTEND=noninteractive apt-get purge --yes --quiet docker.io"
+	s.tryRun(purge)
+	s.awaitScript("! ls /etc/systemd/system/skein-view-*")
+	s.run(0, purge+" && rm -rf /var/lib/docker")
 	notes.verify("the purge")
 
 	s.reboot()

@@ -141,7 +141,9 @@ func (pass *viewPass) sync(p *dockerproject.Project) []dockerproject.Place {
 }
 
 func (pass *viewPass) show(p *dockerproject.Project, v dockerproject.Volume) error {
-	if !exists(filepath.Dir(v.Path)) { // Docker's data was removed, so nothing can read it there
+	// The views would keep a purge of Docker from deleting the rest of its directory.
+	wasPurged := !exists(filepath.Join(p.EngineRoot, "containers"))
+	if wasPurged || !exists(filepath.Dir(v.Path)) {
 		return nil
 	}
 
