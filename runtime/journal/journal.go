@@ -51,8 +51,12 @@ func (s Source) fields() []byte {
 
 	var out []byte
 	for _, field := range [][2]string{
-		{"CONTAINER_ID", id[:shortID]}, {"CONTAINER_ID_FULL", id}, {"CONTAINER_NAME", s.Name},
-		{"CONTAINER_TAG", tag}, {"SYSLOG_IDENTIFIER", tag}, {"IMAGE_NAME", s.Image},
+		{"CONTAINER_ID", id[:shortID]},
+		{"CONTAINER_ID_FULL", id},
+		{"CONTAINER_NAME", s.Name},
+		{"CONTAINER_TAG", tag},
+		{"SYSLOG_IDENTIFIER", tag},
+		{"IMAGE_NAME", s.Image},
 	} {
 		out = appendField(out, field[0], []byte(field[1]))
 	}

@@ -2,6 +2,7 @@ package dockerengine
 
 import (
 	"context"
+	"errors"
 	"io"
 	"os"
 	"slices"
@@ -100,9 +101,7 @@ func (c *Client) ExportImage(ctx context.Context, id string, to io.Writer) (err 
 		return c.wrap(err, operation)
 	}
 	defer func() {
-		if removeErr := remove(context.WithoutCancel(ctx)); err == nil {
-			err = removeErr
-		}
+		err = errors.Join(err, remove(context.WithoutCancel(ctx)))
 	}()
 
 	files, err := c.api.ContainerExport(ctx, name, client.ContainerExportOptions{})
