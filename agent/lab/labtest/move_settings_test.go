@@ -32,7 +32,7 @@ services:
     command: [sh, -c, 'mkdir -p /data/$$(hostname); echo queue has started; exec nc -ll -p 5672 -e cat']
     volumes: ["data:/data", "/srv/disks:/disks:ro,rslave"]
   worker: {<<: *base, command: [sh, -c, "while :; do nc queue 5672 -e sleep 9999; sleep 1; done"]}
-  client: {<<: *base, command: [sh, -c, "test -e /own/done || { touch /own/done; sleep 2; nc queue 5672 -e sleep 9999; }; sleep 9999"], volumes: ["./own:/own"]}
+  client: {<<: *base, command: [sh, -c, "test -e /own/done || { touch /own/done; until nc queue 5672 -e sleep 9999; do sleep 1; done; }; sleep 9999"], volumes: ["./own:/own"]}
   shards: {<<: *base, scale: 2, command: [sh, -c, "hostname >>/own/names; sleep 9999"], volumes: ["/own"]}
   silent: {<<: *base, logging: {driver: none}, command: [sh, -c, "echo hunter2; sleep 9999"]}
   agent:
@@ -55,7 +55,8 @@ func TestMoveKeepsDockersSettings(t *testing.T) {
   fuse: {`+busybox+`, volumes: ["/srv/disks:/disks:rshared"]}
   licensed: {`+busybox+`, mac_address: "02:00:00:00:00:07"}
   updated: {`+busybox+`}`)
-	s.sh("docker update --restart always odd-updated-1; sleep 3")
+	s.sh("docker update --restart always odd-updated-1")
+	s.awaitScript("docker exec app-client-1 netstat -tn | grep ESTABLISHED && docker exec app-worker-1 netstat -tn | grep ESTABLISHED")
 	hostname := s.sh("docker exec app-queue-1 hostname")
 
 	output := s.run(1, moveInCommand, "app runs in skein", "none of its services would run: ui (Portainer)",
@@ -89,8 +90,8 @@ func TestMoveKeepsDockersSettings(t *testing.T) {
 	s.sh("sleep 3; sync")
 	s.powerCycle()
 	s.awaitScript(inQueue + "true && skein exec -p app worker -- true")
-	s.run(0, "sleep 5; wc -l <app/own/seed; ! curl -s 127.0.0.1:8001", "2")
-	s.run(0, "cd app; skein apply && curl -s 127.0.0.1:8001", "404")
+	s.run(0, "sleep 5; wc -l <app/own/seed; ! curl -sm 3 127.0.0.1:8001", "2")
+	s.run(0, "cd app; skein apply && curl -sm 3 --retry 5 --retry-all-errors 127.0.0.1:8001", "404")
 
 	// With another image, Compose replaces the container.
 	s.run(0, "cd app; sed -i 's|image: queue|image: registry.test:5000/app:1|' compose.yaml; skein apply")
@@ -125,11 +126,11 @@ func TestMoveTakesImagesFromEitherStore(t *testing.T) {
 		digest() { curl -s -H "Accept: application/vnd.docker.distribution.manifest.$1+json" $r/manifests/$2 | grep -o 'sha256:[0-9a-f]*'; }
 		set -- $(digest v2 $(digest list.v2 latest))
 		curl -s $r/blobs/$1 >config.json; curl -s $r/blobs/$2 | gunzip >layer.tar
-		echo '[{"Config": "config.json", "RepoTags": ["ana/loaded:latest"], "Layers": ["layer.tar"]}]' >manifest.json
+		echo '[{"Config": "config.json", "RepoTags": ["ana/loaded:latest", "ana/base:latest"], "Layers": ["layer.tar"]}]' >manifest.json
 		tar -c config.json layer.tar manifest.json | docker load`)
 	s.addProject("pulled", `services: {shares: {image: "registry.test:5000/app:latest", `+sleeps+`}, loaded: {image: ana/loaded, `+sleeps+`}}`)
 
-	s.sh(`mkdir same changed; printf 'FROM registry.test:5000/busybox\nRUN echo 1 >/v\n' | tee same/Dockerfile >changed/Dockerfile; echo 'ENV A=1' >>changed/Dockerfile
+	s.sh(`mkdir same changed; printf 'FROM ana/base\nRUN echo 1 >/v\n' | tee same/Dockerfile >changed/Dockerfile; echo 'ENV A=1' >>changed/Dockerfile
 		docker build --quiet --tag ana/same same; docker build --quiet --tag ana/changed changed`)
 	s.addProject("same", `services: {app: {image: ana/same, `+sleeps+`}}`)
 	s.addProject("changed", `services: {app: {image: ana/changed, `+sleeps+`}}`)
