@@ -40,7 +40,7 @@ func TestMoveNewProjectsStayInPlace(t *testing.T) {
 	expectCopied("wiki-test", "cd wiki; skein apply -p wiki-test", "project wiki copies its files from /srv/stacks/wiki")
 
 	// The retained data of a project counts.
-	expectCopied("wiki", "skein delete namespace wiki-test; cd wiki; skein down --volumes --yes; skein apply")
+	expectCopied("wiki", "skein delete namespace wiki-test; cd wiki; skein down --volumes; skein apply")
 
 	s.sh("mkdir taken/data; docker create --name reader --volume /srv/stacks/taken/data:/data:ro registry.test:5000/busybox true")
 	expectCopied("taken", "cd taken; skein apply", "Docker's container reader mounts")
