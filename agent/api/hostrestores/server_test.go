@@ -16,10 +16,10 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/skein-dev/skein/agent/api/apitest"
-	"github.com/skein-dev/skein/agent/volume/hostmove"
 	"github.com/skein-dev/skein/agent/volume/hostrestore"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 	"github.com/skein-dev/skein/proto/skein/v1/skeinv1connect"
+	"github.com/skein-dev/skein/runtime/volume/archive"
 )
 
 type request = skeinv1.RestorePathsRequest
@@ -45,7 +45,8 @@ func newWorld(t *testing.T) *world {
 	source := t.TempDir()
 	w.check(os.WriteFile(source+"/db", []byte("saved"), 0o600))
 	var packed bytes.Buffer
-	w.check(hostmove.Move{Path: source, Aside: source + ".packed"}.Export(t.Context(), &packed, time.Now()))
+	_, err = archive.Pack(t.Context(), &packed, source, archive.About{Moment: time.Now()})
+	w.check(err)
 	w.archive = packed.Bytes()
 	return w
 }

@@ -37,7 +37,7 @@ func TestConvertedPathSurvivesItsNamespace(t *testing.T) {
 	c.paste(c.exits(2, applyInPlace, "deleted persistentvolumeclaim/dir-db-data"), "undelete")
 	c.sh(applyInPlace + " --dry-run")
 	c.sh(applyInPlace+"; "+readConverted, "second")
-	c.exits(1, "skein volume snapshot ./db/data", `use "dir-db-data -n shop"`)
+	c.sh("skein volume snapshot ./db/data", "dir-db-data")
 
 	c.without("persistentvolumeclaim/", "skein down -v", "only in volume dir-db-data")
 	c.sh("skein apply -f .; skein volume mirror --off ./db/data --yes; cat db/data/orders", "second")
