@@ -37,7 +37,7 @@ func (n *Node) layerRequest(pod *corev1.Pod, name, digest string) *layers.Reques
 	r := &layers.Request{
 		Namespace: pod.Namespace, Container: name, Image: cmp.Or(object.PinnedImage(pod, name), digest),
 		Pod: string(pod.UID), Owner: string(controller.UID), Replica: layers.AnyReplica,
-		ExistingOnly: controller.Kind == object.KindJob,
+		ExistingOnly: pod.Spec.RestartPolicy != corev1.RestartPolicyAlways, // it runs once
 	}
 	if controller.Kind == object.KindRevision {
 		r.Owner = pod.Annotations[mountopts.AnnotationLayerOwner]

@@ -148,7 +148,11 @@ func TestShutdownDoesNotCompletePods(t *testing.T) {
 						running = append(running, s.ID.Name)
 					}
 				}
-				if want := []string{"on-failure", "migrate", "compose"}; !slices.Equal(running, want) {
+				want := []string{"on-failure", "migrate"}
+				if name != "reboot" { // Docker does not start a container with the policy "no" at boot
+					want = append(want, "compose")
+				}
+				if !slices.Equal(running, want) {
 					t.Errorf("running containers = %v, want %v", running, want)
 				}
 				if pod := w.get("never"); pod.Status.Phase != corev1.PodFailed || core.OwnExits(pod, &pod.Status.ContainerStatuses[0]) != 0 {

@@ -22,7 +22,6 @@ func asService(value string) func(*appsv1.Deployment) {
 }
 
 func TestNextPodOfAServiceGoesToItsLayer(t *testing.T) {
-	t.Parallel()
 	leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
 		w.PushImages("web:v1")
 		var last *corev1.Pod
@@ -49,7 +48,6 @@ func TestNextPodOfAServiceGoesToItsLayer(t *testing.T) {
 }
 
 func TestPodThatStartsBesideItsPredecessorOwnsItsLayer(t *testing.T) {
-	t.Parallel()
 	leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
 		w.PushImages("web:v1")
 		w.Deploy("web", 1, "web:v1", leadertest.Rolling(1, 0), asService("a"))
