@@ -20,7 +20,7 @@ func TestCleanupNamesTheProjectsThatDockerLacks(t *testing.T) {
 		"moved":      {Node: "n1", Phase: dockerproject.Moved},
 		"unfinished": {Node: "n1", Phase: dockerproject.OutWriting},
 		"returned":   {Node: "n1", Phase: dockerproject.Returned},
-		"never-ran":  {Node: "n1", Phase: dockerproject.InImporting},
+		"renaming":   {Node: "n1", Phase: dockerproject.InImporting},
 		"elsewhere":  {Node: "n2", Phase: dockerproject.Moved},
 	} {
 		op, err := object.Put(&cluster.DockerProject{ObjectMeta: metav1.ObjectMeta{Namespace: namespace, Name: cluster.DockerProjectName, UID: "u"}, Spec: spec}, 0)
@@ -34,7 +34,7 @@ func TestCleanupNamesTheProjectsThatDockerLacks(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	if got, want := movedProjects(store, "n1"), []string{"moved", "unfinished"}; !slices.Equal(got, want) {
+	if got, want := movedProjects(store, "n1"), []string{"moved", "renaming", "unfinished"}; !slices.Equal(got, want) {
 		t.Errorf("got %q, want %q", got, want)
 	}
 }

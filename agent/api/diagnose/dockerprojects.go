@@ -53,6 +53,7 @@ func (dg *Diagnoser) addDockerMove(o *Overview, p *dockerproject.Project) {
 		return
 	}
 
+	addPlaces(o, p)
 	problem := dockerProblem(p, "move", text).withRemedy(p.ContinueCommand())
 	if p.Phase.Owner() != dockerproject.OwnerSkein { // the move holds back its Pods
 		for i := range o.Problems {
@@ -86,7 +87,7 @@ func (dg *Diagnoser) describeDockerMove(p *dockerproject.Project) (text string, 
 		state = "it belongs to skein"
 	case dockerproject.OwnerNone:
 	}
-	return fmt.Sprintf(`%s was interrupted, and %s%s; to continue, run "%s" on %s`, p.Move(), state, describePlaces(p), p.ContinueCommand(), p.Node), true
+	return fmt.Sprintf(`%s was interrupted, and %s; to continue, run "%s" on %s`, p.Move(), state, p.ContinueCommand(), p.Node), true
 }
 
 func (dg *Diagnoser) addDockerStops(o *Overview, p *dockerproject.Project) {

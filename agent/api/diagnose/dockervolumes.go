@@ -3,25 +3,24 @@ package diagnose
 import (
 	"fmt"
 	"slices"
-	"strings"
 
 	"github.com/skein-dev/skein/agent/api/neglect"
 	"github.com/skein-dev/skein/agent/object"
+	"github.com/skein-dev/skein/agent/observe/updatestatus"
 	"github.com/skein-dev/skein/consensus/state"
 	"github.com/skein-dev/skein/internal/docker/dockerproject"
 )
 
-// describePlaces continues the description of an interrupted move with the directories that have its data.
-func describePlaces(p *dockerproject.Project) string {
-	var text strings.Builder
+// addPlaces names the directories that have the data of an interrupted move.
+func addPlaces(o *Overview, p *dockerproject.Project) {
 	for _, place := range p.Status.Places {
+		subject := "the data of volume " + p.Namespace + "/" + place.Volume
 		if place.At == "" {
-			fmt.Fprintf(&text, "; the data of volume %s was deleted", place.Volume)
+			o.Warnings = append(o.Warnings, updatestatus.Printable(subject+" was deleted in Docker"))
 		} else {
-			fmt.Fprintf(&text, "; the data of volume %s is in %s", place.Volume, place.At)
+			o.Notes = append(o.Notes, updatestatus.Printable(subject+" is in "+place.At))
 		}
 	}
-	return text.String()
 }
 
 // addHiddenVolumes reports the volumes that a backup of Docker's directory no longer saves, unless skein's does.
@@ -48,7 +47,7 @@ func (dg *Diagnoser) addHiddenVolumes(o *Overview, p *dockerproject.Project) err
 			}
 		}
 
-		text := fmt.Sprintf(`%s does not show the data of volume %s/%s, because %s, so your own backups lack it; schedule skein's with "skein backup create …"`,
+		text := fmt.Sprintf(`%s does not show the data of volume %s/%s (%s), so your backups lack it; run "skein backup create …"`,
 			v.Path, p.Namespace, v.Title(), place.Hidden)
 		o.add(dockerProblem(p, "view-"+v.Title(), text))
 	}

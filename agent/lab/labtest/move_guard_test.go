@@ -20,7 +20,7 @@ func TestMoveGuard(t *testing.T) {
 	s.run(0, moveInCommand)
 	shop.verify("the move")
 
-	const disabled = `! docker inspect --format '{{.State.Running}} {{.HostConfig.RestartPolicy.Name}}' $(docker ps --all --quiet) | grep -v '^false no$'`
+	const disabled = `! docker inspect --format '{{.State.Running}} {{.HostConfig.RestartPolicy.Name}}' $(docker ps --all --quiet) | grep -Ev '^false (no)?$'`
 	for _, habit := range []string{"docker compose up --detach", "docker compose up --detach --force-recreate"} {
 		s.run(1, "cd shop; timeout 60 "+habit, "already in use")
 		s.awaitScript(disabled)

@@ -190,7 +190,7 @@ func TestMoveInContinuesAfterInterruptions(t *testing.T) {
 		if docker, skein := s.inDocker(), s.inSkein(); len(docker) > 0 && len(skein) > 0 {
 			t.Errorf("after a power cut at %q, Docker runs %v and skein %v", step, docker, skein)
 		}
-		s.awaitScript(`place=$(skein status | grep -o 'the data of volume uploads is in [^;]*' | head -1) && test -s "${place##* }/video"`)
+		s.awaitScript(`place=$(skein status | grep -o 'the data of volume notes/uploads is in .*' | head -1) && test -s "${place##* }/video"`)
 	}
 	finish("a power cut in each step")
 }
