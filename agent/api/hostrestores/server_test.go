@@ -19,7 +19,7 @@ import (
 	"github.com/skein-dev/skein/agent/volume/hostrestore"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 	"github.com/skein-dev/skein/proto/skein/v1/skeinv1connect"
-	"github.com/skein-dev/skein/runtime/volume/archive"
+	"github.com/skein-dev/skein/runtime/volume/archive" //nolint:depguard // the restore reads a real archive
 )
 
 type request = skeinv1.RestorePathsRequest
