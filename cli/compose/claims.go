@@ -177,10 +177,10 @@ func (c *converter) annotateCommand(claim, source string) string {
 // default, so "name: PROJECT_old" refers to the volume that used to have the key "old".
 func (c *converter) volumeSource(key string) string {
 	name := c.project.Volumes[key].Name
-	if own, ok := strings.CutPrefix(name, c.project.Name+"_"); ok || name == "" {
-		return sourceVolume + cmp.Or(own, key)
+	if name == "" || name == c.project.Name+"_" {
+		return sourceVolume + key
 	}
-	return sourceNamed + name
+	return VolumeSource(name, c.project.Name)
 }
 
 func anonymousSource(service, target string) string { return sourceAnonymous + service + ":" + target }
