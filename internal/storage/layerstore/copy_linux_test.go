@@ -120,7 +120,10 @@ func TestCopyKeepsWhiteoutsAndOwners(t *testing.T) {
 	from, to := t.TempDir(), t.TempDir()
 	shell(t, from, `mkdir opaque; touch file`)
 	if err := unix.Setxattr(filepath.Join(from, "opaque"), "trusted.overlay.opaque", []byte("y"), 0); err != nil {
-		t.Skipf("the attributes of an overlay need root: %v", err)
+		if os.Geteuid() == 0 {
+			t.Fatal(err)
+		}
+		t.Skip("the attributes of an overlay need root")
 	}
 	shell(t, from, `mknod deleted c 0 0; chown 999:998 file opaque; chmod 6755 file`)
 	check(t, unix.Setxattr(filepath.Join(from, "file"), "user.note", []byte("kept"), 0))
