@@ -14,8 +14,18 @@ import (
 	"github.com/skein-dev/skein/consensus/state"
 )
 
+// powerStepTimeout limits one step, and not a whole workload, which is paused while its crash points are checked.
+const powerStepTimeout = time.Minute
+
+func powerCommit(n *Node, key, value string) error {
+	ctx, cancel := context.WithTimeout(context.Background(), powerStepTimeout)
+	defer cancel()
+	_, err := n.Commit(ctx, put(key, value, -1))
+	return err
+}
+
 // powerNode runs a single-node cluster on the stores in dir until use returns.
-func powerNode(dir string, use func(context.Context, *Node) error) error {
+func powerNode(dir string, use func(*Node) error) error {
 	stores, err := openStores(filepath.Join(dir, "raft"), powerSegment, Evidence{Name: "n1"}, nil)
 	if err != nil {
 		return err
@@ -37,19 +47,19 @@ func powerNode(dir string, use func(context.Context, *Node) error) error {
 	if err != nil {
 		return errors.Join(err, listener.Close(), stores.Close())
 	}
-	ctx, cancel := context.WithTimeout(context.Background(), 20*time.Second)
+	ctx, cancel := context.WithCancel(context.Background())
 	defer cancel()
 	done := make(chan error, 1)
 	go func() { done <- node.Run(ctx) }()
 	for changed := node.LeaderChanged(); !node.IsLeader(); changed = node.LeaderChanged() { // subscribe first, so that no change is missed
 		select {
 		case <-changed:
-		case <-ctx.Done():
+		case <-time.After(powerStepTimeout):
 			cancel()
 			return errors.Join(errors.New("no leader"), <-done, stores.Close())
 		}
 	}
-	err = use(ctx, node)
+	err = use(node)
 	cancel()
 	return errors.Join(err, <-done, stores.Close())
 }
@@ -59,10 +69,10 @@ const powerCommits = 12
 // nodeWork commits transactions and periodically writes a replica file.
 func nodeWork(dir string, acks io.Writer) {
 	file := newReplicaFile(filepath.Join(dir, "replica"), nil)
-	err := powerNode(dir, func(ctx context.Context, n *Node) error {
+	err := powerNode(dir, func(n *Node) error {
 		fmt.Fprintln(acks, "commit 0")
 		for i := 1; i <= powerCommits; i++ {
-			if _, err := n.Commit(ctx, put(fmt.Sprint("p", i%5), fmt.Sprint(i), -1)); err != nil {
+			if err := powerCommit(n, fmt.Sprint("p", i%5), fmt.Sprint(i)); err != nil {
 				return err
 			}
 			fmt.Fprintln(acks, "commit", i)
@@ -95,12 +105,11 @@ func checkNode(dir string, acks []string) error {
 	if got := newestPod(store); got < copied || got > commits {
 		return fmt.Errorf("replica file has commit %d, want %d to %d", got, copied, commits)
 	}
-	return powerNode(dir, func(ctx context.Context, n *Node) error {
+	return powerNode(dir, func(n *Node) error {
 		if got := newestPod(n.Store()); got < commits || got > commits+1 {
 			return fmt.Errorf("latest commit is %d, but %d was acknowledged", got, commits)
 		}
-		_, err := n.Commit(ctx, put("after", "1", -1))
-		return err
+		return powerCommit(n, "after", "1")
 	})
 }
 
