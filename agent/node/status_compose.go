@@ -10,10 +10,6 @@ import (
 	"github.com/skein-dev/skein/agent/object"
 )
 
-// reasonStopped is a reason of the Ready condition. It means that a container has failed and that
-// the container's Docker restart policy does not restart it.
-const reasonStopped = "ContainerStopped"
-
 // stopped returns the exit code of the named container. ok is true if the container has exited and
 // its Docker restart policy does not restart it.
 func (v view) stopped(name string) (exitCode int, ok bool) {
@@ -31,7 +27,7 @@ func (v view) stopped(name string) (exitCode int, ok bool) {
 func (v view) explainCompose(ready *corev1.PodCondition, unready []string) {
 	for _, name := range unready {
 		if code, ok := v.stopped(name); ok {
-			ready.Reason = reasonStopped
+			ready.Reason = object.ReasonStopped
 			ready.Message = fmt.Sprintf("container %s exited with code %d, and its restart policy leaves it stopped", name, code)
 			if containerspec.Attempts(name, v.statuses)[0].Stale {
 				ready.Message = fmt.Sprintf("the node has rebooted, and the restart policy of container %s leaves it stopped", name)

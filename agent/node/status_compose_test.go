@@ -20,7 +20,7 @@ func composePod(annotations map[string]string) *corev1.Pod {
 
 func TestDockerRestartPolicies(t *testing.T) {
 	t.Parallel()
-	const restarts, succeeded, failed = "ContainersNotReady", "", reasonStopped // reasons of Ready
+	const restarts, succeeded, failed = "ContainersNotReady", "", object.ReasonStopped // reasons of Ready
 	for name, tt := range map[string]struct {
 		policy  string
 		attempt int

@@ -27,3 +27,12 @@ const (
 // ReasonUnhealthy is a reason of a Pod's Ready condition. It means that a container's Docker health
 // check has used up its retries.
 const ReasonUnhealthy = "Unhealthy"
+
+// ReasonStopped is a reason of a Pod's Ready condition. It means that a container has exited, and that its
+// Docker restart policy does not restart it.
+const ReasonStopped = "ContainerStopped"
+
+// AnnotationRestart, followed by a container's name, holds the Docker restart policy of a Compose
+// service: "no", "on-failure" or "on-failure:N". Kubernetes' restartPolicy cannot express these
+// policies, because a Deployment replaces a Pod that has finished.
+const AnnotationRestart = "compose.skein.dev/restart."

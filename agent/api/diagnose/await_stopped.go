@@ -21,7 +21,7 @@ func (s *Progress) failIfStopped(rev *object.Revision, pods []*corev1.Pod) {
 		if p.DeletionTimestamp != nil || !metav1.IsControlledBy(p, rev) {
 			continue
 		}
-		if c := core.PodCondition(p, corev1.PodReady); c.Reason == reasonStopped {
+		if c := core.PodCondition(p, corev1.PodReady); c.Reason == object.ReasonStopped {
 			s.Done = true
 			s.ExitCode = backend.ExitPending
 			s.Error = fmt.Sprintf("pod/%s: %s", p.Name, c.Message)
@@ -30,7 +30,3 @@ func (s *Progress) failIfStopped(rev *object.Revision, pods []*corev1.Pod) {
 		}
 	}
 }
-
-// reasonStopped is the reason in the Ready condition of a Pod whose container has stopped and will
-// not be restarted.
-const reasonStopped = "ContainerStopped"

@@ -142,8 +142,11 @@ func (s *Server) degradedWorkloads() (map[string]maintenance.Readiness, error) {
 			}
 			r := maintenance.Readiness{Desired: k.Health(obj, func() []*corev1.Pod { return pods }).Desired}
 			for _, p := range pods {
-				if core.PodReady(p) && p.DeletionTimestamp == nil {
+				switch {
+				case core.PodReady(p):
 					r.Ready++
+				case staysStopped(p):
+					r.Desired--
 				}
 			}
 			if r.Ready < r.Desired && projectop.Enclosing(s.Cfg.Consensus.Store(), obj) == nil {
@@ -152,4 +155,13 @@ func (s *Server) degradedWorkloads() (map[string]maintenance.Readiness, error) {
 		}
 	}
 	return out, nil
+}
+
+// staysStopped reports whether a Pod has stopped, and its Compose file says not to start it again, not even
+// after a reboot.
+func staysStopped(p *corev1.Pod) bool {
+	if p.DeletionTimestamp != nil || core.PodCondition(p, corev1.PodReady).Reason != object.ReasonStopped {
+		return false
+	}
+	return slices.ContainsFunc(p.Spec.Containers, func(c corev1.Container) bool { return p.Annotations[object.AnnotationRestart+c.Name] == "no" })
 }

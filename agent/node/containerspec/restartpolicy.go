@@ -7,17 +7,13 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
+	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/runtime/container"
 )
 
-// annotationRestart, followed by a container's name, holds the Docker restart policy of a Compose
-// service: "no", "on-failure" or "on-failure:N". Kubernetes' restartPolicy cannot express these
-// policies, because a Deployment replaces a Pod that has finished.
-const annotationRestart = "compose.skein.dev/restart."
-
 // dockerRestartPolicy returns a container's policy and its number of restarts, or 0 if it has no limit.
 func dockerRestartPolicy(pod *corev1.Pod, name string) (policy string, limit int) {
-	policy, count, _ := strings.Cut(pod.Annotations[annotationRestart+name], ":")
+	policy, count, _ := strings.Cut(pod.Annotations[object.AnnotationRestart+name], ":")
 	if n, err := strconv.Atoi(count); err == nil {
 		limit = n
 	}

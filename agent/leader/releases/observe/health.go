@@ -25,10 +25,6 @@ const (
 	maxExits = 2
 	// revisionDelay is how long after the write of a workload a revision may be created for it.
 	revisionDelay = 5 * time.Second
-
-	// Reasons in the Ready condition of a Compose service's Pod.
-	reasonUnhealthy = "Unhealthy"
-	reasonStopped   = "ContainerStopped"
 )
 
 // Status returns the state of a step's workload.
@@ -234,7 +230,7 @@ func isRolledBack(s *release.Step, d *appsv1.Deployment, desired, current *objec
 // crashes of a new template are left to the workload's controller.
 func hasFailingPod(s *release.Step, pods []*corev1.Pod) bool {
 	return slices.ContainsFunc(pods, func(pod *corev1.Pod) bool {
-		if core.PodCondition(pod, corev1.PodReady).Reason == reasonStopped {
+		if core.PodCondition(pod, corev1.PodReady).Reason == object.ReasonStopped {
 			return true
 		}
 
@@ -277,7 +273,7 @@ func addPods(status *plan.Status, pods []*corev1.Pod) {
 		if hasExited(pod) {
 			status.Exited = append(status.Exited, pod.Name)
 		}
-		if ready := core.PodCondition(pod, corev1.PodReady); ready.Reason == reasonUnhealthy {
+		if ready := core.PodCondition(pod, corev1.PodReady); ready.Reason == object.ReasonUnhealthy {
 			status.Unhealthy = plan.Clip(ready.Message)
 		}
 

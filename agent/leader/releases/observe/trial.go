@@ -166,13 +166,13 @@ func addFailure(s *judge.Service, pod *corev1.Pod, mayExit bool) {
 	switch {
 	case s.Broken:
 	case core.PodFinished(pod): // its controller decides
-	case ready.Reason == reasonUnhealthy:
+	case ready.Reason == object.ReasonUnhealthy:
 		s.Unhealthy = true
 		s.Waiting = plan.Clip("its health check fails: " + ready.Message)
 	case core.ProblemOf(pod).Reason == core.ReasonStartError:
 		s.Broken = true
 		s.Waiting = plan.Clip(core.WhyNotReady(pod))
-	case ready.Reason == reasonStopped:
+	case ready.Reason == object.ReasonStopped:
 		s.Stopped = append(s.Stopped, pod.Name)
 		s.Waiting = plan.Clip(core.WhyNotReady(pod))
 	case hasExited(pod) && !mayExit:
