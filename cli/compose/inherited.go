@@ -37,7 +37,11 @@ func (c *converter) inherit() {
 		if from.NoNewPrivileges && !SetsNoNewPrivileges(s.SecurityOpt) {
 			s.SecurityOpt = append(s.SecurityOpt, noNewPrivileges)
 		}
+		if from.Init && s.Init == nil {
+			s.Init = new(true)
+		}
 		s.Logging = inheritLogging(s.Logging, from)
+		inheritDNS(&s, from)
 
 		for resource, limit := range from.Ulimits {
 			if s.Ulimits == nil {
@@ -57,6 +61,21 @@ func SetsNoNewPrivileges(options []string) bool {
 // hasOwnHostname reports whether Docker names the host of a service after its container.
 func hasOwnHostname(s types.ServiceConfig) bool {
 	return s.NetworkMode != "host" && !strings.Contains(s.NetworkMode, ":")
+}
+
+func inheritDNS(s *types.ServiceConfig, from composenet.Inherited) {
+	if strings.Contains(s.NetworkMode, ":") { // it has the settings of another container
+		return
+	}
+	if len(s.DNS) == 0 {
+		s.DNS = from.DNS
+	}
+	if len(s.DNSSearch) == 0 {
+		s.DNSSearch = from.DNSSearch
+	}
+	if len(s.DNSOpts) == 0 {
+		s.DNSOpts = from.DNSOptions
+	}
 }
 
 func inheritLogging(own *types.LoggingConfig, from composenet.Inherited) *types.LoggingConfig {

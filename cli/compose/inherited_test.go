@@ -35,15 +35,16 @@ func TestInheritedSettingsApplyUntilTheFileHasTheKey(t *testing.T) {
 	stored := &StoredNetwork{Spec: composenet.ProjectSpec{Isolated: true, Inherited: map[string]composenet.Inherited{"mq": {
 		Hostnames: []string{"6a115ea78308", "0b0b0b0b0b0b"}, LogDriver: LogJournald, LogTag: "{{ .Name }}", NoNewPrivileges: true,
 		Ulimits: map[string]composenet.Ulimit{"nofile": {Soft: 100, Hard: 200}}, SlaveMounts: []string{"/host"},
+		DNS: []string{"10.0.0.2"}, DNSSearch: []string{"home.example"}, DNSOptions: []string{"use-vc"},
 	}}}}
 	inherited := []string{
 		"hostname: 6a115ea78308", "shop_default/6a115ea78308", "log-driver=journald", "log-tag=%7B%7B.Name%7D%7D",
-		"allowPrivilegeEscalation: false", "100:200", "HostToContainer", "propagates: true",
+		"allowPrivilegeEscalation: false", "100:200", "HostToContainer", "propagates: true", "10.0.0.2", "home.example", "use-vc",
 	}
 
 	expectConverted(t, inPlaceOptions("services: {mq: {image: mq, volumes: ['/:/host:ro']}}", stored), inherited, []string{"warning"})
 	expectConverted(t, inPlaceOptions(`services: {mq: {image: mq, hostname: own, logging: {driver: local}, ulimits: {nofile: 7},
-  security_opt: ["no-new-privileges:false"], volumes: ['/:/host:ro,rprivate']}}`, stored), []string{"hostname: own"}, inherited)
+  dns: 10.0.0.9, dns_search: lan, dns_opt: [rotate], security_opt: ["no-new-privileges:false"], volumes: ['/:/host:ro,rprivate']}}`, stored), []string{"hostname: own"}, inherited)
 
 	expectConverted(t, inPlaceOptions("services: {mq: {image: mq, scale: 2, volumes: [/data]}}", stored), []string{"6a115ea78308,0b0b0b0b0b0b"}, inherited[:2])
 	expectConverted(t, inPlaceOptions("services: {mq: {image: mq, scale: 2}}", stored), nil, []string{"6a115ea78308"})

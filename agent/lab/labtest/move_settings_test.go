@@ -24,7 +24,7 @@ func startEmptyDockerServer(t *testing.T, options string) *dockerServer {
 
 // The queue names its data after the host, as RabbitMQ does. The worker connects again after a restart, but the
 // client does not. The agent speaks to Docker's socket, under a name that skein does not recognize.
-const settingsFile = `x-base: &base {image: "registry.test:5000/busybox", init: true, restart: always, stop_grace_period: 1s}
+const settingsFile = `x-base: &base {image: "registry.test:5000/busybox", restart: always, stop_grace_period: 1s}
 services:
   queue:
     <<: *base
@@ -45,7 +45,8 @@ services:
 volumes: {data: {}}`
 
 func TestMoveKeepsDockersSettings(t *testing.T) {
-	s := startEmptyDockerServer(t, `"log-driver": "journald", "default-ulimits": {"nofile": {"Name": "nofile", "Soft": 777, "Hard": 888}},`)
+	s := startEmptyDockerServer(t, `"log-driver": "journald", "dns-search": ["home.test"], "init": true, `+
+		`"default-ulimits": {"nofile": {"Name": "nofile", "Soft": 777, "Hard": 888}},`)
 	const busybox = `image: "registry.test:5000/busybox", init: true, command: "sleep 9999"`
 	s.sh("mkdir -p /srv/disks/late; mount --make-rshared /srv; docker pull --quiet registry.test:5000/busybox\n" +
 		"docker tag registry.test:5000/busybox queue; docker tag queue portainer")
@@ -72,6 +73,7 @@ func TestMoveKeepsDockersSettings(t *testing.T) {
 
 	const inQueue = "skein exec -p app queue -- "
 	s.run(0, inQueue+"sh -c 'ulimit -n'", "777")
+	s.run(0, inQueue+"sh -c 'cat /etc/resolv.conf; ! grep -x nc /proc/1/comm'", "home.test")
 	s.run(0, "skein exec -p app worker -- nc "+hostname+" 5672 -e true")
 	s.run(0, "mount -t tmpfs late /srv/disks/late; echo mounted later >/srv/disks/late/file; "+inQueue+"cat /disks/late/file", "mounted later")
 	s.run(0, "for p in $(skein get pods -n app -l app=shards -o name); do skein exec -n app $p -- uniq -c /own/names; done | grep -c '^ *2 '", "2")
@@ -92,6 +94,7 @@ func TestMoveKeepsDockersSettings(t *testing.T) {
 	s.awaitScript(inQueue + "true && skein exec -p app worker -- true")
 	s.run(0, "sleep 5; wc -l <app/own/seed; ! curl -sm 3 127.0.0.1:8001", "2")
 	s.run(0, "cd app; skein apply && curl -sm 3 --retry 5 --retry-all-errors 127.0.0.1:8001", "404")
+	s.cluster("reboot") // does not wait for the service debug
 
 	// With another image, Compose replaces the container.
 	s.run(0, "cd app; sed -i 's|image: queue|image: registry.test:5000/app:1|' compose.yaml; skein apply")

@@ -17,6 +17,11 @@ type Inherited struct {
 	Ulimits         map[string]Ulimit `json:"ulimits,omitempty"`
 	ShmBytes        int64             `json:"shmBytes,omitempty"`
 	NoNewPrivileges bool              `json:"noNewPrivileges,omitempty"`
+	Init            bool              `json:"init,omitempty"`
+
+	DNS        []string `json:"dns,omitempty"`
+	DNSSearch  []string `json:"dnsSearch,omitempty"`
+	DNSOptions []string `json:"dnsOptions,omitempty"`
 
 	// SlaveMounts has the targets of the bind mounts that receive the host's later mounts. Docker chooses
 	// that for a path that contains its own directory.
@@ -33,6 +38,9 @@ type Ulimit struct {
 func (i Inherited) Clone() Inherited {
 	i.Hostnames = slices.Clone(i.Hostnames)
 	i.Ulimits = maps.Clone(i.Ulimits)
+	i.DNS = slices.Clone(i.DNS)
+	i.DNSSearch = slices.Clone(i.DNSSearch)
+	i.DNSOptions = slices.Clone(i.DNSOptions)
 	i.SlaveMounts = slices.Clone(i.SlaveMounts)
 	return i
 }

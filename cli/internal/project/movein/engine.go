@@ -16,8 +16,12 @@ func (h *host) readEngine(ctx context.Context, selected []*plan.Source) (plan.En
 		containers = append(containers, s.Containers...)
 	}
 	reports, err := h.Engine.Report(ctx, containers)
+	if err != nil {
+		return plan.Engine{}, err
+	}
+	defaults, err := dockerengine.ReadDefaults(h.Socket)
 
 	swaps, _ := os.ReadFile("/proc/swaps") // a kernel without swap lacks the file
 	hasSwap := strings.Count(string(swaps), "\n") > 1
-	return plan.Engine{Info: h.Info, Reports: reports, HasSwap: hasSwap, AllowUnknown: h.opt.AllowUnsupported}, err
+	return plan.Engine{Info: h.Info, Reports: reports, Defaults: defaults, HasSwap: hasSwap, AllowUnknown: h.opt.AllowUnsupported}, err
 }

@@ -18,9 +18,10 @@ import (
 
 // An Engine holds what Docker reports beyond the API's types, and the state of its host.
 type Engine struct {
-	Info    dockerengine.Info
-	Reports dockerengine.Reports
-	HasSwap bool
+	Info     dockerengine.Info
+	Reports  dockerengine.Reports
+	Defaults dockerengine.Defaults
+	HasSwap  bool
 	// AllowUnknown turns the fields that skein does not know into notes.
 	AllowUnknown bool
 }
@@ -151,6 +152,14 @@ func (in *Input) daemonSettings(service *compose.DescribedService, c dockerengin
 	}
 	from.NoNewPrivileges = slices.Contains(in.Engine.Info.SecurityOptions, "name=no-new-privileges") && !compose.SetsNoNewPrivileges(keys.SecurityOpt)
 
+	defaults := in.Engine.Defaults
+	from.Init = defaults.Init && h.Init == nil
+	if !h.NetworkMode.IsContainer() {
+		from.DNS = unlessSet(defaults.DNS, keys.DNS)
+		from.DNSSearch = unlessSet(defaults.DNSSearch, keys.DNSSearch)
+		from.DNSOptions = unlessSet(defaults.DNSOptions, keys.DNSOpts)
+	}
+
 	for _, m := range c.Mounts {
 		isRelated := inplace.Within(in.VolumeRoot, path.Clean(m.Source)) || inplace.Within(m.Source, filepath.Dir(in.VolumeRoot))
 		if m.Type == mount.TypeBind && m.Propagation == mount.PropagationRSlave && isRelated {
@@ -159,4 +168,12 @@ func (in *Input) daemonSettings(service *compose.DescribedService, c dockerengin
 	}
 	slices.Sort(from.SlaveMounts)
 	return from
+}
+
+// unlessSet returns a default of the daemon, or nil if the file has its own values.
+func unlessSet(defaults, own []string) []string {
+	if len(own) > 0 {
+		return nil
+	}
+	return defaults
 }

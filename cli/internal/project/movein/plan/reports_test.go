@@ -38,7 +38,8 @@ func TestProjectThatWouldNotRunStays(t *testing.T) {
 func TestServicesInheritWhatOnlyDockerHas(t *testing.T) {
 	t.Parallel()
 	s := newServer(t)
-	s.edit("shop", "image: redis", "image: redis\n    hostname: own\n    ulimits: {nofile: 5}\n    logging: {driver: none}")
+	s.edit("shop", "image: redis", "image: redis\n    hostname: own\n    ulimits: {nofile: 5}\n    logging: {driver: none}\n    dns: 10.0.0.9")
+	s.Engine.Defaults.DNS = []string{"10.0.0.2"}
 	for name, hostname := range map[string]string{"shop-web-1": "6a115ea78308", "shop-cache-1": "own"} {
 		c := s.container(name)
 		c.Config.Hostname = hostname
@@ -47,8 +48,12 @@ func TestServicesInheritWhatOnlyDockerHas(t *testing.T) {
 	}
 
 	want := map[string]composenet.Inherited{
-		"web":   {Hostnames: []string{"6a115ea78308"}, LogDriver: "none", Ulimits: map[string]composenet.Ulimit{"nofile": {Soft: 5, Hard: 5}}},
-		"cache": {}, "db": {},
+		"web": {
+			Hostnames: []string{"6a115ea78308"}, LogDriver: "none", Ulimits: map[string]composenet.Ulimit{"nofile": {Soft: 5, Hard: 5}},
+			DNS: []string{"10.0.0.2"},
+		},
+		"db":    {DNS: []string{"10.0.0.2"}},
+		"cache": {},
 	}
 	if diff := cmp.Diff(want, projectOf(t, s.plan(t), "shop").Network.Spec.Inherited); diff != "" {
 		t.Error(diff)

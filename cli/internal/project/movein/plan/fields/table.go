@@ -51,7 +51,8 @@ var containerRows = []row{
 	kept(config, "Domainname Tty OpenStdin Healthcheck StopSignal StopTimeout ExposedPorts Volumes NetworkDisabled", "from the file and the image"),
 	harmless(config, "AttachStdin AttachStdout AttachStderr StdinOnce", "they apply to Docker's client"),
 	harmless(config, "ArgsEscaped OnBuild Shell", "they apply to builds"),
-	kept(host, "Init GroupAdd Annotations Umask", "from the file"),
+	kept(host, "Init", "from the file, or from the daemon's defaults"),
+	kept(host, "GroupAdd Annotations Umask", "from the file"),
 	harmless(host, "ContainerIDFile ConsoleSize", "they apply to Docker's client"),
 	changed(host, "RestartPolicy", "restart policy", restartDiffers),
 	stays(host, "AutoRemove", "is deleted when it stops, so a fallback could not start it", recreate+" instead"),
@@ -113,7 +114,8 @@ var containerRows = []row{
 
 	// Networks.
 	checked(host, "NetworkMode PortBindings", "differs from the file"),
-	kept(host, "Dns DnsOptions DnsSearch ExtraHosts Links", "from the file"),
+	kept(host, "Dns DnsOptions DnsSearch", "from the file, or from the daemon's defaults"),
+	kept(host, "ExtraHosts Links", "from the file"),
 	stays(host, "PublishAllPorts", "publishes all its ports, but skein would publish only those in the file", recreate+" instead"),
 	checked("NetworkSettings", "Ports", "has a port that skein would open on other addresses"),
 	harmless("NetworkSettings", "SandboxID SandboxKey Bridge HairpinMode EndpointID MacAddress LinkLocalIPv6Address LinkLocalIPv6PrefixLen "+
