@@ -117,7 +117,7 @@ func (g *nodeGroup) newPodRunner(hostInfo containerspec.Machine, archive *histor
 		Records:         filepath.Join(g.cfg.DataDir, "records"),
 		HostData:        filepath.Join(g.cfg.DataDir, "host-paths.json"),
 		Layers:          layerstore.In(g.cfg.DataDir),
-		CheckHostMount:  g.hostRestore.CheckMount,
+		CheckHostMount:  g.checkHostMount,
 		Reverts:         g.reverts(),
 		LogFiles:        logfiles.New(logfiles.Config{Root: logfiles.Root, Records: logfiles.Records(g.cfg.DataDir), Logs: g.runtime.driver.Logs, Logger: g.cfg.Logger}),
 		Resolv:          g.cfg.Host.Resolv,
@@ -127,6 +127,13 @@ func (g *nodeGroup) newPodRunner(hostInfo containerspec.Machine, archive *histor
 		LogArchive:      archive,
 		Listeners:       g.runtime.podListeners(),
 	})
+}
+
+func (g *nodeGroup) checkHostMount(path string) error {
+	if err := g.hostRestore.CheckMount(path); err != nil {
+		return err
+	}
+	return g.dockerVolumes.CheckMount(path)
 }
 
 // openHostRestore returns the writer of restored host paths. It calls the node only once it runs.
@@ -171,6 +178,9 @@ func (g *nodeGroup) newDockerVolumes() *dockervolume.Service {
 		Cluster:   func() string { return g.api().Cfg.Cluster.ID },
 		VolumeDir: filepath.Join(g.cfg.DataDir, VolumesDir),
 		SharedDir: filepath.Clean(g.cfg.DataDir) + sharedSuffix,
+		Readers: func(ctx context.Context, engineRoot string) []dockerproject.Reader {
+			return append(g.dockerGuard.Readers(engineRoot), g.Readers(ctx)...)
+		},
 		Report: func(ctx context.Context, namespace string, report *dockerproject.Status) error {
 			return g.api().DockerProjects.Report(ctx, namespace, report)
 		},

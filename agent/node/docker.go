@@ -2,13 +2,16 @@ package node
 
 import (
 	"context"
+	"path"
 	"slices"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
 
+	"github.com/skein-dev/skein/agent/node/containerspec"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/podspec"
+	"github.com/skein-dev/skein/internal/docker/dockerproject"
 	"github.com/skein-dev/skein/runtime/container"
 )
 
@@ -80,4 +83,42 @@ func (n *Node) RunsNamespace(ctx context.Context, namespace string) bool {
 		unrelated[row.UID] = row.Key.Namespace != namespace
 	}
 	return slices.ContainsFunc(statuses, func(s container.Status) bool { return s.State == container.Running && !unrelated[s.ID.Pod] })
+}
+
+// Readers returns the host paths that the running containers have mounted.
+func (n *Node) Readers(ctx context.Context) (readers []dockerproject.Reader) {
+	statuses, _ := n.cfg.Driver.List(ctx) // the Pods report a failing driver
+	pids := map[container.ID]int{}
+	for _, s := range statuses {
+		if s.State == container.Running {
+			pids[container.ID{Pod: s.ID.Pod, Name: s.ID.Name}] = s.PID
+		}
+	}
+
+	for _, row := range n.cfg.Replica.Store().List(object.KindPod, "", object.NodeIndex(n.cfg.Name)) {
+		pod, err := object.Decode[corev1.Pod](row)
+		if err != nil {
+			continue // its worker reports that
+		}
+		for _, member := range containerspec.Members(pod) {
+			if pid := pids[container.ID{Pod: row.UID, Name: member.Name}]; pid != 0 {
+				readers = append(readers, readersOf(pod, member, pid)...)
+			}
+		}
+	}
+	return readers
+}
+
+func readersOf(pod *corev1.Pod, member containerspec.Member, pid int) (readers []dockerproject.Reader) {
+	for _, m := range member.VolumeMounts {
+		v := containerspec.VolumeNamed(pod, m.Name)
+		if v == nil || v.HostPath == nil || m.SubPathExpr != "" {
+			continue
+		}
+		readers = append(readers, dockerproject.Reader{
+			Name: "Pod " + pod.Namespace + "/" + pod.Name, Restart: "skein delete pod/" + pod.Name + " -n " + pod.Namespace,
+			PID: pid, Source: path.Join(v.HostPath.Path, m.SubPath), Target: m.MountPath,
+		})
+	}
+	return readers
 }

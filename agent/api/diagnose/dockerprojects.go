@@ -28,6 +28,7 @@ func (dg *Diagnoser) addDockerProjects(o *Overview) error {
 		dg.addDockerMove(o, p)
 		dg.addDockerStops(o, p)
 		addDockerJobs(o, p)
+		addOutdatedReaders(o, p)
 		err = errors.Join(err, dg.addHiddenVolumes(o, p))
 	}
 

@@ -15,11 +15,24 @@ import (
 func addPlaces(o *Overview, p *dockerproject.Project) {
 	for _, place := range p.Status.Places {
 		subject := "the data of volume " + p.Namespace + "/" + place.Volume
-		if place.At == "" {
+		switch {
+		case place.Reader != "": // from before the move
+		case place.At == "":
 			o.Warnings = append(o.Warnings, updatestatus.Printable(subject+" was deleted in Docker"))
-		} else {
+		default:
 			o.Notes = append(o.Notes, updatestatus.Printable(subject+" is in "+place.At))
 		}
+	}
+}
+
+// addOutdatedReaders reports the containers that have kept the directory of a volume that was replaced.
+func addOutdatedReaders(o *Overview, p *dockerproject.Project) {
+	for _, place := range p.Status.Places {
+		if place.Reader == "" || p.Phase != dockerproject.Moved {
+			continue
+		}
+		text := fmt.Sprintf(`%s still reads the replaced files of volume %s/%s; run "%s" on node %s`, place.Reader, p.Namespace, place.Volume, place.Restart, p.Node)
+		o.add(dockerProblem(p, "reader-"+place.Volume+"-"+place.Reader, text).withRemedy(place.Restart))
 	}
 }
 

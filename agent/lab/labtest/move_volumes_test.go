@@ -74,15 +74,18 @@ func TestMoveKeepsTheOwnersBackupsLive(t *testing.T) {
 	// A container that has mounted only this volume keeps the replaced directory until it restarts.
 	s.run(0, "mkdir /srv/new && echo restored >/srv/new/mark && skein volume import uploads /srv/new -n notes --replace")
 	s.awaitScript("grep restored " + notesUploads + "/mark")
+	s.awaitScript(`skein status | grep 'one-volume still reads the replaced files of volume notes/uploads; run "docker restart one-volume"'`)
 	s.sh("docker restart --time 0 one-volume")
+	s.awaitScript("skein status --check")
 	backups.expect("a restore", "restored")
 
 	s.run(0, "skein volume mirror uploads -n notes")
 	s.awaitScript("skein status | grep '" + notesUploads + " does not show the data of volume notes/uploads'")
 	s.sh("test -z \"$(ls -A " + notesUploads + ")\"")
 	s.run(0, "skein volume mirror uploads --off -n notes")
-	s.awaitScript("skein status --check && grep restored " + notesUploads + "/mark")
+	s.awaitScript("grep restored " + notesUploads + "/mark")
 	s.sh("docker restart --time 0 one-volume")
+	s.awaitScript("skein status --check")
 	backups.expectLive("two conversions")
 
 	s.run(0, "apt-get purge --yes --quiet skein", "have not moved back")
@@ -183,6 +186,39 @@ func TestMoveAVolumeThatProjectsShare(t *testing.T) {
 	s.run(0, moveOutCommand+" -p viewer")
 	s.run(0, "docker exec viewer-app-1 cat /media/log", all+"\nback")
 	s.expectNoTraceOfVolumes()
+}
+
+// The viewer reads a volume that becomes a claim of the camera.
+func TestMoveKeepsAReaderWithoutDocker(t *testing.T) {
+	s := startDockerServer(t, dockerServerOptions{})
+	s.sh("docker volume create media")
+	s.addMediaUser("camera", "rw")
+	s.addMediaUser("viewer", "ro")
+	s.run(0, moveInCommand)
+	const read = "skein exec -p viewer app -- cat /media/log"
+
+	s.run(0, "mkdir /srv/new && echo restored >/srv/new/log && skein volume import media /srv/new -n camera --replace")
+	s.awaitScript("skein status | grep 'Pod viewer/.* still reads the replaced files of volume camera/media'")
+	s.run(0, `eval "$(skein status | grep -om1 'skein delete pod/[^"]*')"`)
+	s.awaitScript(read + " | grep restored && skein status --check")
+
+	const purge = "DEBIAN_FRONTEND=noninteractive apt-get purge --yes --quiet docker.io"
+	s.tryRun(purge)
+	s.run(0, purge)
+	s.reboot()
+	s.awaitScript(read + " | grep restored && skein status --check")
+
+	const destination = " /srv/backup --passphrase-file /root/pass"
+	s.run(0, "mkdir /srv/backup; echo a-passphrase-for-this-test >/root/pass; skein backup create"+destination)
+	s.hostCommand("up", "--hosts", "2")
+	s.onWorkstation("ssh h1 tar -cC / srv/backup root/pass | ssh h2 tar -xC /")
+	s.hostCommand("kill", "h1")
+
+	s.install("h2", "current", ".deb")
+	s.ssh("h2", "skein cluster up localhost --yes && skein backup restore"+destination)
+	if got := s.ssh("h2", "skein exec -p camera app -- sh -c 'echo rebuilt >>/media/log'; "+read); strings.TrimSpace(got) != "restored\nrebuilt" {
+		t.Errorf("on the rebuilt server, the viewer reads %q", got)
+	}
 }
 
 func TestMoveSurvivesAPurgeOfDocker(t *testing.T) {

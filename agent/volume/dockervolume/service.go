@@ -54,6 +54,8 @@ type Config struct {
 	Views   Views // may be nil
 	// VolumeDir has the volumes of Store, and SharedDir those that projects share.
 	VolumeDir, SharedDir string
+	// Readers returns the host paths that the running containers of skein and of a Docker engine have mounted.
+	Readers func(ctx context.Context, engineRoot string) []dockerproject.Reader
 	// Report sends the leader an addition to the status of a namespace's record.
 	Report func(ctx context.Context, namespace string, status *dockerproject.Status) error
 

@@ -4,15 +4,18 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"os"
 	"path/filepath"
 	"slices"
 	"time"
 
 	"github.com/skein-dev/skein/agent/object"
+	"github.com/skein-dev/skein/agent/object/placement"
 	"github.com/skein-dev/skein/agent/object/storage"
 	"github.com/skein-dev/skein/agent/volume/dockervolume/view"
 	"github.com/skein-dev/skein/consensus/state"
 	"github.com/skein-dev/skein/internal/docker/dockerproject"
+	"github.com/skein-dev/skein/internal/project/inplace"
 )
 
 const (
@@ -29,7 +32,8 @@ func (s *Service) Run(ctx context.Context) error {
 	if s.cfg.Store == nil || s.cfg.Views == nil {
 		return nil
 	}
-	rows := s.cfg.Replica.Store().Changed(state.Selector{Kind: object.KindDockerProject}, state.Selector{Kind: object.KindVolumeAssignment})
+	rows := s.cfg.Replica.Store().Changed(
+		state.Selector{Kind: object.KindDockerProject}, state.Selector{Kind: object.KindVolumeAssignment}, state.Selector{Kind: object.KindProjectPlacement})
 	defer rows.Close()
 
 	select {
@@ -39,12 +43,16 @@ func (s *Service) Run(ctx context.Context) error {
 		return nil
 	}
 
+	readers := &readerCheck{list: s.cfg.Readers, settled: map[string]os.FileInfo{}}
 	for failing := false; ; {
 		reports, err := s.syncViews()
 		if err != nil && !failing {
 			s.log.Warn("cannot update the views of Docker's volumes", "err", err)
 		}
 		failing = err != nil
+		for i, r := range reports {
+			reports[i].places = append(r.places, readers.outdated(ctx, r.project)...)
+		}
 		s.send(ctx, reports)
 
 		var timer <-chan time.Time
@@ -97,7 +105,12 @@ func (s *Service) syncViews() ([]report, error) {
 		return nil, err
 	}
 
-	pass := &viewPass{Service: s, assignment: assignment, shown: map[string]bool{}, listed: map[string]bool{}}
+	placements, err := object.PlacementsOn(s.cfg.Replica.Store(), s.cfg.Node)
+	if err != nil {
+		return nil, err
+	}
+
+	pass := &viewPass{Service: s, assignment: assignment, placements: placements, shown: map[string]bool{}, listed: map[string]bool{}}
 	var reports []report
 	for _, p := range projects {
 		hasWork := p.Phase != dockerproject.Returned && len(p.Volumes) > 0
@@ -112,6 +125,7 @@ func (s *Service) syncViews() ([]report, error) {
 type viewPass struct {
 	*Service
 	assignment *storage.VolumeAssignment
+	placements []*placement.ProjectPlacement
 	// listed has the paths of all volumes in the records, and shown those that should have a view.
 	listed, shown map[string]bool
 }
@@ -142,8 +156,8 @@ func (pass *viewPass) sync(p *dockerproject.Project) []dockerproject.Place {
 
 func (pass *viewPass) show(p *dockerproject.Project, v dockerproject.Volume) error {
 	// The views would keep a purge of Docker from deleting the rest of its directory.
-	wasPurged := !exists(filepath.Join(p.EngineRoot, "containers"))
-	if wasPurged || !exists(filepath.Dir(v.Path)) {
+	dockerHasIt := exists(filepath.Join(p.EngineRoot, "containers")) && exists(filepath.Dir(v.Path))
+	if !dockerHasIt && !pass.isReadInSkein(v) {
 		return nil
 	}
 
@@ -162,6 +176,43 @@ func (pass *viewPass) show(p *dockerproject.Project, v dockerproject.Volume) err
 	pass.shown[v.Path] = true
 	aside := asideName(v.Path, pass.cfg.Now().UTC().Format("20060102-150405"))
 	return pass.cfg.Views.Show(view.View{Cluster: pass.cfg.Cluster(), Source: source, Path: v.Path}, aside)
+}
+
+// isReadInSkein reports whether a project depends on a view, even on a server without Docker.
+func (pass *viewPass) isReadInSkein(v dockerproject.Volume) bool {
+	return slices.ContainsFunc(pass.placements, func(p *placement.ProjectPlacement) bool {
+		return slices.ContainsFunc(p.Spec.SharedVolumes, func(shared inplace.SharedVolume) bool { return shared.Path == v.Path })
+	})
+}
+
+// CheckMount refuses a host path in a view that does not show its volume, as while that is being restored.
+// The container would start on an empty directory.
+func (s *Service) CheckMount(path string) error {
+	projects, err := object.DockerProjects(s.cfg.Replica.Store())
+	if err != nil {
+		return err
+	}
+
+	for _, p := range projects {
+		for _, v := range p.Volumes {
+			if p.Node == s.cfg.Node && v.View && inplace.Within(path, v.Path) {
+				return s.checkView(p.Namespace, v)
+			}
+		}
+	}
+	return nil
+}
+
+func (s *Service) checkView(namespace string, v dockerproject.Volume) error {
+	reports, _ := s.syncViews() // Run logs the error
+	for _, r := range reports {
+		for _, place := range r.places {
+			if r.project.Namespace == namespace && place.Volume == v.Title() && place.Hidden != "" {
+				return fmt.Errorf("%s does not show the data of volume %s/%s: %s", v.Path, namespace, v.Title(), place.Hidden)
+			}
+		}
+	}
+	return nil
 }
 
 // volumeOf returns the directory volume of a claim, or "". The assignment may not have a volume yet that the

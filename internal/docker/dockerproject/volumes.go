@@ -80,10 +80,22 @@ func (p Phase) Allows(step Step) bool { return slices.Contains(stepPhases[step],
 // HasViews reports whether skein has the data in the phase, and no Step may move it.
 func (p Phase) HasViews() bool { return p.Owner() == OwnerSkein || p == OutStopping }
 
-// A Place is the node's report on a volume that is being moved, or whose view is missing.
+// A Reader is a running container's mount of a host path.
+type Reader struct {
+	Name    string // of the container, for a message
+	Restart string // the command that restarts it
+	PID     int
+	Source  string // on the host
+	Target  string // in the container
+}
+
+// A Place is the node's report on a volume that is being moved, or whose view is missing or has an outdated reader.
 type Place struct {
 	Volume string `json:"volume"`       // see Volume.Title
 	At     string `json:"at,omitempty"` // the directory that has the data; empty if none does
 	// Hidden is why the volume's Path does not show the data.
 	Hidden string `json:"hidden,omitempty"`
+	// Reader names a container that keeps a directory that the view no longer shows, until Restart is run.
+	Reader  string `json:"reader,omitempty"`
+	Restart string `json:"restart,omitempty"`
 }
