@@ -1,6 +1,8 @@
 package object
 
 import (
+	"slices"
+
 	"github.com/skein-dev/skein/agent/object/cluster"
 	"github.com/skein-dev/skein/consensus/state"
 	"github.com/skein-dev/skein/internal/docker/dockerproject"
@@ -38,4 +40,25 @@ func DockerProjects(store *state.Store) (projects []*dockerproject.Project, _ er
 		projects = append(projects, stored.Project())
 	}
 	return projects, nil
+}
+
+// ViewReaders returns the namespaces that read a claim through its view in Docker's directory. Only a
+// directory volume has such a view.
+func ViewReaders(store *state.Store, claim state.Key) (namespaces []string, _ error) {
+	p, err := DockerProjectOf(store, claim.Namespace)
+	if p == nil || p.Phase == dockerproject.Returned {
+		return nil, err
+	}
+	i := slices.IndexFunc(p.Volumes, func(v dockerproject.Volume) bool { return v.View && v.Claim == claim.Name })
+	if i < 0 {
+		return nil, nil
+	}
+
+	placements, err := PlacementsOn(store, p.Node)
+	for _, other := range placements {
+		if other.Spec.SharesVolumeAt(p.Volumes[i].Path) {
+			namespaces = append(namespaces, other.Namespace)
+		}
+	}
+	return namespaces, err
 }

@@ -3,7 +3,9 @@ package volumes
 import (
 	"context"
 	"fmt"
+	"strings"
 
+	"connectrpc.com/connect/v2"
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/skein-dev/skein/agent/api/backend"
@@ -26,6 +28,9 @@ func (c *volumeHandler) ConvertVolume(ctx context.Context, req *skeinv1.ConvertV
 	to := storage.ToDirectory
 	if req.GetMirrored() {
 		to = storage.ToMirrored
+		if err := c.checkViewReaders(key); err != nil {
+			return err
+		}
 	}
 	if err := c.Cfg.Copies.ConvertVolume(ctx, key, to); err != nil {
 		return err
@@ -47,6 +52,16 @@ func (c *volumeHandler) ConvertVolume(ctx context.Context, req *skeinv1.ConvertV
 		progress.Transfer = transfer.describe(s.Move)
 		return progress, nil
 	})
+}
+
+// checkViewReaders refuses a mirror for a volume that other projects would no longer see.
+func (c *volumeHandler) checkViewReaders(claim state.Key) error {
+	readers, err := object.ViewReaders(c.Cfg.Consensus.Store(), claim)
+	if err != nil || len(readers) == 0 {
+		return err
+	}
+	return backend.Errorf(connect.CodeFailedPrecondition, backend.ExitFailed, `protect it with "skein backup create", or first remove those projects`,
+		"claim %s is also read by %s, and a mirrored volume is only visible to its own project", claim.Name, strings.Join(readers, ", "))
 }
 
 func (c *volumeHandler) conversionProgress(claim state.Key, to storage.Conversion, v *corev1.PersistentVolume, s *storage.VolumeState) (*skeinv1.AwaitResponse, error) {

@@ -48,7 +48,8 @@ func TestMoveGuard(t *testing.T) {
 
 	// The container is as after a change of its policy that the agent has missed.
 	s.sh(`config=$(grep -l '"Name":"/shop-db-run"' /var/lib/docker/containers/*/config.v2.json)
-		sed -i 's/"RestartPolicy":{"Name":"no"/"RestartPolicy":{"Name":"always"/' "$(dirname "$config")/hostconfig.json"
+		sed -i 's/"RestartPolicy":{"Name":"[a-z]*"/"RestartPolicy":{"Name":"always"/' "$(dirname "$config")/hostconfig.json"
+		grep -q '"always"' "$(dirname "$config")/hostconfig.json"
 		sync`)
 	s.reboot()
 	shop.verify("a reboot")

@@ -196,6 +196,7 @@ func TestMoveKeepsAReaderWithoutDocker(t *testing.T) {
 	s.addMediaUser("viewer", "ro")
 	s.run(0, moveInCommand)
 	const read = "skein exec -p viewer app -- cat /media/log"
+	s.run(1, "skein volume mirror media -n camera", "claim media is also read by viewer")
 
 	s.run(0, "mkdir /srv/new && echo restored >/srv/new/log && skein volume import media /srv/new -n camera --replace")
 	s.awaitScript("skein status | grep 'Pod viewer/.* still reads the replaced files of volume camera/media'")
@@ -215,7 +216,7 @@ func TestMoveKeepsAReaderWithoutDocker(t *testing.T) {
 	s.hostCommand("kill", "h1")
 
 	s.install("h2", "current", ".deb")
-	s.ssh("h2", "skein cluster up localhost --yes && skein backup restore"+destination)
+	s.ssh("h2", "skein cluster up localhost --yes && timeout 60 skein backup restore"+destination)
 	if got := s.ssh("h2", "skein exec -p camera app -- sh -c 'echo rebuilt >>/media/log'; "+read); strings.TrimSpace(got) != "restored\nrebuilt" {
 		t.Errorf("on the rebuilt server, the viewer reads %q", got)
 	}

@@ -27,6 +27,11 @@ func (m *Manager) restoredKind(inventory *storage.Inventory, claim *corev1.Persi
 		return object.SavedKindOf(ownership), nil
 	}
 
+	readers, err := object.ViewReaders(m.cfg.Rows(), object.KeyOf(claim))
+	if err != nil || len(readers) > 0 {
+		return object.SavedDirectory, err
+	}
+
 	kind := kindForNewData(inventory, claim, v)
 	if v.Thin && kind == object.SavedReserved {
 		kind = object.SavedThin

@@ -180,9 +180,7 @@ func (pass *viewPass) show(p *dockerproject.Project, v dockerproject.Volume) err
 
 // isReadInSkein reports whether a project depends on a view, even on a server without Docker.
 func (pass *viewPass) isReadInSkein(v dockerproject.Volume) bool {
-	return slices.ContainsFunc(pass.placements, func(p *placement.ProjectPlacement) bool {
-		return slices.ContainsFunc(p.Spec.SharedVolumes, func(shared inplace.SharedVolume) bool { return shared.Path == v.Path })
-	})
+	return slices.ContainsFunc(pass.placements, func(p *placement.ProjectPlacement) bool { return p.Spec.SharesVolumeAt(v.Path) })
 }
 
 // CheckMount refuses a host path in a view that does not show its volume, as while that is being restored.

@@ -55,6 +55,11 @@ func (s *Spec) SharedPath(name string) string {
 	return ""
 }
 
+// SharesVolumeAt reports whether one of the shared volumes has a path.
+func (s *Spec) SharesVolumeAt(path string) bool {
+	return slices.ContainsFunc(s.SharedVolumes, func(v SharedVolume) bool { return v.Path == path })
+}
+
 // An InitialVolume has the fields of a Volume that do not describe a move.
 type InitialVolume struct {
 	Path  string `json:"path"`
