@@ -77,8 +77,16 @@ func describe(id string) string {
 // SetRestartPolicy changes the restart policy of a container. An empty name means "no".
 func (c *Client) SetRestartPolicy(ctx context.Context, id string, policy RestartPolicy) error {
 	policy.Name = cmp.Or(policy.Name, container.RestartPolicyDisabled) // the engine would ignore it
-	_, err := c.api.ContainerUpdate(ctx, id, client.ContainerUpdateOptions{RestartPolicy: &policy})
-	return c.wrap(err, "set the restart policy of "+describe(id))
+
+	// The engine fails if the container exits during the call, as one that keeps crashing does.
+	const attempts, backoff = 5, 100 * time.Millisecond
+	for attempt := 1; ; attempt++ {
+		_, err := c.api.ContainerUpdate(ctx, id, client.ContainerUpdateOptions{RestartPolicy: &policy})
+		if !errdefs.IsInternal(err) || attempt == attempts {
+			return c.wrap(err, "set the restart policy of "+describe(id))
+		}
+		time.Sleep(backoff) // the next call honors ctx
+	}
 }
 
 // Start starts a container, unless it runs.

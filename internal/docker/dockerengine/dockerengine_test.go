@@ -13,6 +13,7 @@ import (
 	"path/filepath"
 	"reflect"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -75,6 +76,28 @@ func TestRunningNeedsALiveProcess(t *testing.T) {
 	check(t, os.Remove(pidFile))
 	if dockerengine.Running(socket) {
 		t.Error("a listening socket alone counts as a running engine")
+	}
+}
+
+func TestPolicyIsSetDespiteACrash(t *testing.T) {
+	t.Parallel()
+	engine := enginetest.New(t)
+	db := engine.Add(enginetest.Compose("shop", "db"))
+	client := dockerengine.New(engine.Listen())
+
+	var hasFailed atomic.Bool
+	engine.Intercept(func(call string) error {
+		if call == "update shop-db-1 no" && !hasFailed.Swap(true) {
+			return errors.New("cannot update a deleted process")
+		}
+		return nil
+	})
+	check(t, client.SetRestartPolicy(t.Context(), db, dockerengine.RestartPolicy{}))
+
+	got, err := client.Container(t.Context(), db)
+	check(t, err)
+	if !hasFailed.Load() || !got.HostConfig.RestartPolicy.IsNone() {
+		t.Errorf("failed once: %v, policy: %v; want true and no", hasFailed.Load(), got.HostConfig.RestartPolicy)
 	}
 }
 
