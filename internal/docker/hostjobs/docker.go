@@ -34,6 +34,7 @@ type call struct {
 	project *Project
 	program int // the index of "docker"
 	next    int
+	inLoop  bool // it also selects other projects, so that no replacement fits
 }
 
 // readFlags consumes flags, and returns their values. short lists further flags that have a value.
@@ -77,6 +78,9 @@ func (c *call) isRedirection(i int) bool {
 // replace replaces the words that have been read by a command of skein. cron's PATH has /usr/bin.
 func (c *call) replace(format string, args ...any) []change {
 	text := "skein -p " + c.project.Namespace + " " + fmt.Sprintf(format, args...)
+	if c.inLoop {
+		return c.advise(`for %s, use "%s"`, c.project.Name, text)
+	}
 	return []change{{namespace: c.project.Namespace, start: c.words[c.program].start, end: c.words[c.next-1].end, text: text}}
 }
 
@@ -231,17 +235,26 @@ func (c *call) compose() []change {
 func (c *call) selectsProject(flags map[string]string) bool {
 	p := c.project
 	if name := cmp.Or(flags["-p"], flags["--project-name"], c.shell.variables["COMPOSE_PROJECT_NAME"]); name != "" && !strings.Contains(name, "$") {
-		return name == p.Name
+		return c.selects(name, func(name string) bool { return name == p.Name })
 	}
 
-	file, _, _ := strings.Cut(cmp.Or(flags["-f"], flags["--file"], c.shell.variables["COMPOSE_FILE"]), ":")
-	dir := c.shell.resolve(flags["--project-directory"])
-	if file != "" {
-		file = c.shell.resolve(file)
-		return slices.Contains(p.Files, file) || path.Dir(file) == p.Directory
+	isDirectory := func(pattern string) bool {
+		matches, _ := path.Match(pattern, p.Directory) // an invalid pattern is a name
+		return p.Directory != "" && (matches || pattern == p.Directory)
 	}
-	matches, _ := path.Match(dir, p.Directory) // a loop may have a pattern
-	return p.Directory != "" && (matches || strings.HasPrefix(dir+"/", p.Directory+"/"))
+	if file, _, _ := strings.Cut(cmp.Or(flags["-f"], flags["--file"], c.shell.variables["COMPOSE_FILE"]), ":"); file != "" {
+		return c.selects(c.shell.resolve(file), func(file string) bool { return slices.Contains(p.Files, file) || isDirectory(path.Dir(file)) })
+	}
+	return c.selects(c.shell.resolve(flags["--project-directory"]), func(dir string) bool {
+		return isDirectory(dir) || p.Directory != "" && strings.HasPrefix(dir, p.Directory+"/")
+	})
+}
+
+// selects reports whether a value names the project in any pass of a loop, and sets inLoop.
+func (c *call) selects(value string, isProject func(string) bool) bool {
+	values := c.shell.alternatives(value)
+	c.inLoop = len(values) > 1 || strings.ContainsAny(value, "*?")
+	return slices.ContainsFunc(values, isProject)
 }
 
 // run finds the flags with which another container uses the project. A volume stays readable.
@@ -289,6 +302,10 @@ func (c *call) run() (changes []change) {
 // list finds the filters that select the project's containers, as in "docker exec $(docker ps -qf name=db)".
 func (c *call) list() []change {
 	p := c.project
+	if c.listsAllIDs() {
+		return c.advise(`"docker ps" no longer lists %s; to stop a service for a while, use "skein -p %s scale SERVICE=0"`, p.Name, p.Namespace)
+	}
+
 	for _, w := range c.words[c.next:] {
 		filter := strings.TrimPrefix(strings.TrimPrefix(w.value, "--filter="), "-f=")
 		name, byName := strings.CutPrefix(filter, "name=")
@@ -301,4 +318,15 @@ func (c *call) list() []change {
 		}
 	}
 	return nil
+}
+
+// listsAllIDs reports whether "docker ps" prints the running containers for another command, as in
+// "docker stop $(docker ps -q)".
+func (c *call) listsAllIDs() bool {
+	flags := c.words[c.next:]
+	isOther := func(w word) bool {
+		return !w.redirected && !slices.Contains([]string{"-q", "--quiet", "-a", "--all", "-aq", "-qa", "--no-trunc"}, w.value)
+	}
+	isQuiet := func(w word) bool { return strings.Contains(w.value, "q") }
+	return slices.ContainsFunc(flags, isQuiet) && !slices.ContainsFunc(flags, isOther)
 }

@@ -58,7 +58,15 @@ func TestCommands(t *testing.T) {
 		`docker run --rm -v notes_data:/v busybox tar c /v`:                       `add ":ro"`,
 		`docker run --network=notes_default postgres pg_dump -h db`:               `no longer finds the services`,
 		`for c in other notes_db; do docker exec "$c" true; done`:                 `use "skein -p notes exec -T db -- COMMAND"`,
+		`docker stop $(docker ps -q) && tar c /var/lib/docker/volumes`:            `"docker ps" no longer lists notes`,
 
+		`for d in /home/ana/*/; do (cd "$d" && docker compose restart); done`:          `for notes, use "skein -p notes restart"`,
+		`for d in blog notes; do cd /home/ana/$d; docker compose restart; done`:        `for notes, use "skein -p notes restart"`,
+		`for d in /srv/blog/ /home/ana/notes/; do cd $d; docker compose restart; done`: `for notes, use "skein -p notes restart"`,
+		`for f in /home/ana/*/compose.yaml; do docker compose -f "$f" restart; done`:   `for notes, use "skein -p notes restart"`,
+		`for d in blog wiki; do cd /home/ana/$d; docker compose restart; done`:         "",
+
+		`docker rm $(docker ps -aq -f status=exited)`:                      "",
 		`docker run --rm -v notes_data:/v:ro busybox tar c /v`:             "",
 		`docker run --mount src=notes_data,dst=/v,readonly busybox true`:   "",
 		`restic backup /var/lib/docker/volumes/notes_data /home/ana/notes`: "",

@@ -14,9 +14,25 @@ import (
 type shell struct {
 	dir       string
 	variables map[string]string
+	// items are those of the latest loop. Its variable has all of them, separated by spaces.
+	items []string
 }
 
-func (sh *shell) clone() *shell { return &shell{dir: sh.dir, variables: maps.Clone(sh.variables)} }
+func (sh *shell) clone() *shell {
+	return &shell{dir: sh.dir, variables: maps.Clone(sh.variables), items: sh.items}
+}
+
+// alternatives returns the values that a text has in the passes of a loop.
+func (sh *shell) alternatives(text string) (values []string) {
+	all := strings.Join(sh.items, " ")
+	if len(sh.items) < 2 || !strings.Contains(text, all) {
+		return []string{text}
+	}
+	for _, item := range sh.items {
+		values = append(values, strings.ReplaceAll(text, all, item))
+	}
+	return values
+}
 
 func (sh *shell) login(home string) {
 	sh.dir = home
@@ -228,17 +244,29 @@ func (p *parser) finish(words []word) {
 	const firstItem = 3 // for NAME in ITEM
 	switch program := words[0].value; {
 	case (program == "cd" || program == "pushd") && len(words) > 1:
-		last := slices.IndexFunc(words[1:], func(w word) bool { return !strings.HasPrefix(w.value, "-") })
-		p.shell.dir = p.shell.resolve(words[1+max(last, 0)].value)
+		first := 1 + max(0, slices.IndexFunc(words[1:], func(w word) bool { return !strings.HasPrefix(w.value, "-") }))
+		p.shell.dir = p.shell.resolve(unsplit(words, first))
 	case program == "for" && len(words) > firstItem:
 		var items []string
 		for _, w := range words[firstItem:] {
-			items = append(items, w.value)
+			items = append(items, strings.TrimSuffix(w.value, "/"))
 		}
+		p.shell.items = items
 		p.shell.variables[words[1].value] = strings.Join(items, " ")
 	default:
 		p.add(words)
 	}
+}
+
+// unsplit reverses parser.split for the word at i.
+func unsplit(words []word, i int) string {
+	value := words[i].value
+	for _, w := range words[i+1:] {
+		if w.start == words[i].start {
+			value += " " + w.value
+		}
+	}
+	return value
 }
 
 // add appends a command, and those of the script that it passes to a shell of the host.
