@@ -353,15 +353,24 @@ func (p *pod) fileObject(s types.ServiceConfig, ref types.FileReferenceConfig, d
 		}
 	}
 	file := configFile{key: key, mode: 0o444}
-	if info, err := os.Stat(defined.File); err == nil && info.Mode()&0o004 != 0 {
-		file.mode = fileMode(info.Mode()) // Docker Compose bind-mounts the file, which keeps its mode
+	var uidOK, gidOK bool
+	file.uid, uidOK = parseID(ref.UID)
+	file.gid, gidOK = parseID(ref.GID)
+
+	// Docker Compose bind-mounts the file, which keeps its mode. The owner of a private file may be a user of
+	// the workstation, so only a service that has run with it keeps that.
+	info, err := os.Stat(defined.File)
+	switch {
+	case err != nil:
+	case info.Mode()&0o004 != 0:
+		file.mode = fileMode(info.Mode())
+	case p.c.inherited(s).FileModes && ref.UID+ref.GID == "":
+		file.mode = fileMode(info.Mode())
+		file.uid, file.gid = fileOwner(info)
 	}
 	if ref.Mode != nil {
 		file.mode = toInt32(*ref.Mode)
 	}
-	var uidOK, gidOK bool
-	file.uid, uidOK = parseID(ref.UID)
-	file.gid, gidOK = parseID(ref.GID)
 	if file.private() && !(uidOK && gidOK) {
 		p.c.warn(p.at(s, kind.section), "%s: uid and gid must be numeric; the file will be owned by root", ref.Source)
 	}

@@ -31,6 +31,7 @@ services:
     image: queue
     command: [sh, -c, 'mkdir -p /data/$$(hostname); echo queue has started; exec nc -ll -p 5672 -e cat']
     volumes: ["data:/data", "/srv/disks:/disks:ro,rslave"]
+    secrets: [key]
   worker: {<<: *base, command: [sh, -c, "while :; do nc queue 5672 -e sleep 9999; sleep 1; done"]}
   client: {<<: *base, command: [sh, -c, "test -e /own/done || { touch /own/done; until nc queue 5672 -e sleep 9999; do sleep 1; done; }; sleep 9999"], volumes: ["./own:/own"]}
   shards: {<<: *base, scale: 2, command: [sh, -c, "hostname >>/own/names; sleep 9999"], volumes: ["/own"]}
@@ -42,7 +43,8 @@ services:
     volumes: ["/var/run/docker.sock:/s"]
   seed: {<<: *base, restart: "", command: [sh, -c, "echo run >>/own/seed"], volumes: ["./own:/own"]}
   debug: {<<: *base, restart: "no", command: [httpd, -f], ports: ["127.0.0.1:8001:80"]}
-volumes: {data: {}}`
+volumes: {data: {}}
+secrets: {key: {file: /srv/key}}`
 
 func TestMoveKeepsDockersSettings(t *testing.T) {
 	s := startEmptyDockerServer(t, `"log-driver": "journald", "dns-search": ["home.test"], "init": true, `+
@@ -50,6 +52,7 @@ func TestMoveKeepsDockersSettings(t *testing.T) {
 	const busybox = `image: "registry.test:5000/busybox", init: true, command: "sleep 9999"`
 	s.sh("mkdir -p /srv/disks/late; mount --make-rshared /srv; docker pull --quiet registry.test:5000/busybox\n" +
 		"docker tag registry.test:5000/busybox queue; docker tag queue portainer")
+	s.sh("echo key >/srv/key; chown 7:8 /srv/key; chmod 640 /srv/key")
 	s.addProject("app", settingsFile)
 	s.addProject("admin", `services: {ui: {image: portainer, init: true, command: "sleep 9999", volumes: ["/var/run/docker.sock:/var/run/docker.sock"]}}`)
 	s.addProject("odd", `services:
@@ -74,6 +77,7 @@ func TestMoveKeepsDockersSettings(t *testing.T) {
 	const inQueue = "skein exec -p app queue -- "
 	s.run(0, inQueue+"sh -c 'ulimit -n'", "777")
 	s.run(0, inQueue+"sh -c 'cat /etc/resolv.conf; ! grep -x nc /proc/1/comm'", "home.test")
+	s.run(0, inQueue+"stat -c '%u:%g %a' /run/secrets/key", "7:8 640")
 	s.run(0, "skein exec -p app worker -- nc "+hostname+" 5672 -e true")
 	s.run(0, "mount -t tmpfs late /srv/disks/late; echo mounted later >/srv/disks/late/file; "+inQueue+"cat /disks/late/file", "mounted later")
 	s.run(0, "for p in $(skein get pods -n app -l app=shards -o name); do skein exec -n app $p -- uniq -c /own/names; done | grep -c '^ *2 '", "2")

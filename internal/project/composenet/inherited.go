@@ -23,6 +23,9 @@ type Inherited struct {
 	DNSSearch  []string `json:"dnsSearch,omitempty"`
 	DNSOptions []string `json:"dnsOptions,omitempty"`
 
+	// FileModes means that the files of secrets and configs keep their owner and mode, as in a bind mount.
+	FileModes bool `json:"fileModes,omitempty"`
+
 	// SlaveMounts has the targets of the bind mounts that receive the host's later mounts. Docker chooses
 	// that for a path that contains its own directory.
 	SlaveMounts []string `json:"slaveMounts,omitempty"`

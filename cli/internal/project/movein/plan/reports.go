@@ -151,6 +151,7 @@ func (in *Input) daemonSettings(service *compose.DescribedService, c dockerengin
 		from.ShmBytes = h.ShmSize
 	}
 	from.NoNewPrivileges = slices.Contains(in.Engine.Info.SecurityOptions, "name=no-new-privileges") && !compose.SetsNoNewPrivileges(keys.SecurityOpt)
+	from.FileModes = len(keys.Secrets)+len(keys.Configs) > 0
 
 	defaults := in.Engine.Defaults
 	from.Init = defaults.Init && h.Init == nil
