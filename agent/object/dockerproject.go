@@ -1,8 +1,6 @@
 package object
 
 import (
-	"slices"
-
 	"github.com/skein-dev/skein/agent/object/cluster"
 	"github.com/skein-dev/skein/consensus/state"
 	"github.com/skein-dev/skein/internal/docker/dockerproject"
@@ -46,17 +44,13 @@ func DockerProjects(store *state.Store) (projects []*dockerproject.Project, _ er
 // directory volume has such a view.
 func ViewReaders(store *state.Store, claim state.Key) (namespaces []string, _ error) {
 	p, err := DockerProjectOf(store, claim.Namespace)
-	if p == nil || p.Phase == dockerproject.Returned {
+	if p == nil || p.ViewOf(claim.Name) == "" {
 		return nil, err
-	}
-	i := slices.IndexFunc(p.Volumes, func(v dockerproject.Volume) bool { return v.View && v.Claim == claim.Name })
-	if i < 0 {
-		return nil, nil
 	}
 
 	placements, err := PlacementsOn(store, p.Node)
 	for _, other := range placements {
-		if other.Spec.SharesVolumeAt(p.Volumes[i].Path) {
+		if other.Spec.SharesVolumeAt(p.ViewOf(claim.Name)) {
 			namespaces = append(namespaces, other.Namespace)
 		}
 	}

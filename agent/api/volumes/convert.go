@@ -38,6 +38,12 @@ func (c *volumeHandler) ConvertVolume(ctx context.Context, req *skeinv1.ConvertV
 	if err := stream.Send(&skeinv1.AwaitResponse{Summary: "preparing the " + string(to) + " volume"}); err != nil {
 		return err
 	}
+	if path := c.viewOf(key); path != "" && req.GetMirrored() {
+		text := "warning: " + path + ` will be empty, so your own backups of it end; use "skein backup create" instead`
+		if err := stream.Send(&skeinv1.AwaitResponse{Line: text}); err != nil {
+			return err
+		}
+	}
 
 	var transfer conversionTransfer
 	return c.follow(ctx, key, "conversion", req.GetTimeoutMs(), stream.Send, func(v *corev1.PersistentVolume, s *storage.VolumeState) (*skeinv1.AwaitResponse, error) {
@@ -52,6 +58,15 @@ func (c *volumeHandler) ConvertVolume(ctx context.Context, req *skeinv1.ConvertV
 		progress.Transfer = transfer.describe(s.Move)
 		return progress, nil
 	})
+}
+
+// viewOf returns the place in Docker's directory that shows a claim's data, or "".
+func (c *volumeHandler) viewOf(claim state.Key) string {
+	p, _ := object.DockerProjectOf(c.Cfg.Consensus.Store(), claim.Namespace) // checkViewReaders has read it
+	if p == nil {
+		return ""
+	}
+	return p.ViewOf(claim.Name)
 }
 
 // checkViewReaders refuses a mirror for a volume that other projects would no longer see.

@@ -18,7 +18,7 @@ const (
 // smallProjects complete the five projects of the lab host to ten. Each has settings that skein warns about.
 var smallProjects = map[string]string{
 	"wiki":   `{volumes: ["./pages:/pages", "./uploads:/uploads"], ports: ["8083:8080"], networks: [web]}`,
-	"photos": `{volumes: ["/srv/media:/media:ro", "thumbnails:/cache"], networks: [web], security_opt: ["systempaths=unconfined"]}`,
+	"photos": `{volumes: ["/srv/media:/media:ro", "thumbnails:/cache"], networks: [web], x-skein: {updates: auto}}`,
 	"vault":  `{volumes: ["./data:/data"], ports: ["127.0.0.1:8084:8080"], x-skein: {update: auto}}`,
 	"feeds":  `{volumes: ["thumbnails:/cache"], environment: ["TOKEN=${TOKEN}"], x-skein: {update: auto}}`,
 	"backup": `{volumes: ["/srv/media:/source:ro", "./archives:/archives"], cpu_shares: 256, labels: {diun.enable: "true"}}`,

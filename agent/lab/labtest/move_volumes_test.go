@@ -59,7 +59,12 @@ func TestMoveKeepsTheOwnersBackupsLive(t *testing.T) {
 	notes.verify("the move")
 	backups.expectLive("the move")
 
-	s.tryRun("docker volume rm --force notes_cache; rm -rf " + dockerVolumes + "/notes_cache/_data")
+	// A view returns even if Docker has deleted its volume, as it can during an interrupted move.
+	const cache = dockerVolumes + "/notes_cache/_data"
+	s.sh("umount " + cache + "; chattr -i " + cache + "; rm -r " + dockerVolumes + "/notes_cache")
+	s.awaitScript("mountpoint " + cache)
+
+	s.tryRun("docker volume rm --force notes_cache; rm -rf " + cache)
 	s.reboot()
 	s.awaitScript("docker exec one-volume true && docker exec all-volumes true")
 	notes.verify("a reboot")
@@ -79,7 +84,7 @@ func TestMoveKeepsTheOwnersBackupsLive(t *testing.T) {
 	s.awaitScript("skein status --check")
 	backups.expect("a restore", "restored")
 
-	s.run(0, "skein volume mirror uploads -n notes")
+	s.run(0, "skein volume mirror uploads -n notes", "your own backups of it end")
 	s.awaitScript("skein status | grep '" + notesUploads + " does not show the data of volume notes/uploads'")
 	s.sh("test -z \"$(ls -A " + notesUploads + ")\"")
 	s.run(0, "skein volume mirror uploads --off -n notes")

@@ -156,8 +156,8 @@ func (pass *viewPass) sync(p *dockerproject.Project) []dockerproject.Place {
 
 func (pass *viewPass) show(p *dockerproject.Project, v dockerproject.Volume) error {
 	// The views would keep a purge of Docker from deleting the rest of its directory.
-	dockerHasIt := exists(filepath.Join(p.EngineRoot, "containers")) && exists(filepath.Dir(v.Path))
-	if !dockerHasIt && !pass.isReadInSkein(v) {
+	hasDocker := exists(filepath.Join(p.EngineRoot, "containers")) && exists(filepath.Join(p.EngineRoot, "volumes"))
+	if !hasDocker && !pass.isReadInSkein(v) {
 		return nil
 	}
 

@@ -53,6 +53,15 @@ func (v Volume) validate() error {
 // HasLocalVolumes reports whether the node has work in any Step.
 func (s *Spec) HasLocalVolumes() bool { return slices.ContainsFunc(s.Volumes, Volume.IsLocal) }
 
+// ViewOf returns the path of a claim's view, or "".
+func (s *Spec) ViewOf(claim string) string {
+	i := slices.IndexFunc(s.Volumes, func(v Volume) bool { return v.View && v.Claim == claim })
+	if i < 0 || s.Phase == Returned {
+		return ""
+	}
+	return s.Volumes[i].Path
+}
+
 // A Step is an action of the node on the local volumes of a project.
 type Step string
 
