@@ -173,6 +173,7 @@ func TestMoveNamesTheHostsJobs(t *testing.T) {
 		t.Errorf("the new script has saved %q", dump)
 	}
 	s.awaitScript("skein status --check")
+	s.run(0, moveOutCommand+" --dry-run", "the job in /srv/nightly:3 stops working")
 }
 
 // The containers that 0.7.0 has started keep their files, and Docker's old ones are not overwritten unsaved.
@@ -191,4 +192,26 @@ func TestMoveKeepsLayersOfTheRelease(t *testing.T) {
 		t.Errorf("the files have %q, want %q", got, want)
 	}
 	s.run(0, "ls /var/lib/skein/layers/keep/replaced-*/files/home/app/history")
+}
+
+// The move is interrupted while Docker stops a container that ignores SIGTERM.
+func TestMoveInContinuesAfterComposeDown(t *testing.T) {
+	s := startEmptyDockerServer(t, "")
+	const file = `services: {app: {image: "` + labBusybox + `", restart: always, command: "sleep 9999", stop_grace_period: 3s, volumes: ["named:/named", "/anonymous"]}}
+volumes: {named: {}}`
+	interrupt := func(project, habit string) {
+		s.addProject(project, file)
+		s.sh("docker exec " + project + "-app-1 sh -c 'echo kept | tee /mark /named/mark >/anonymous/mark'")
+		s.sh(moveInCommand + " -p " + project + " >log 2>&1 & timeout 100 sh -c 'until grep -q Stopping log; do sleep 0.1; done'; kill -KILL $!; rm log")
+		s.sh("cd " + project + "; " + habit)
+	}
+
+	interrupt("removed", "docker compose down")
+	s.run(1, moveOutCommand+" -p removed", "Docker would lose its anonymous volume /anonymous")
+	s.run(0, moveInCommand+" -p removed", "moves as planned before the interruption")
+	s.run(0, moveOutCommand+" -p removed")
+	s.run(0, "docker exec removed-app-1 cat /mark /named/mark /anonymous/mark", "kept\nkept\nkept")
+
+	interrupt("deleted", "docker compose down --volumes")
+	s.run(1, moveInCommand+" -p deleted", "its data was deleted in Docker")
 }

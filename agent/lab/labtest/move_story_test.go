@@ -184,7 +184,8 @@ func (s *serverStory) growAndPullFirstPlug() {
 	}
 	s.grow()
 
-	s.run(0, "skein volume mirror ./shop ./proxy --yes")
+	s.run(0, "skein status", "skein volume mirror")
+	s.run(0, "skein volume mirror ./shop ./proxy --yes", "persistentvolumeclaim/uploads is mirrored")
 	s.sh("test ! -e shop/pgdata")
 	s.verifyOrders("the conversions")
 	s.awaitScript("! skein volume ls -A | grep -E 'syncing|one copy'")

@@ -108,6 +108,12 @@ func mirrorPaths(s *cmdutil.Session, c *cli.Context) error {
 		if err != nil {
 			return err
 		}
+		if m.isWholeProject(projects) {
+			m.claims, err = directoryVolumes(c.Context, cluster, namespace)
+			if err != nil {
+				return err
+			}
+		}
 		movers = append(movers, m)
 	}
 	if err := confirmMoves(s, c, movers); err != nil {
@@ -119,8 +125,51 @@ func mirrorPaths(s *cmdutil.Session, c *cli.Context) error {
 		if err := m.move(c.Context); err != nil {
 			return err
 		}
+		if err := m.mirrorClaims(c); err != nil {
+			return err
+		}
 	}
 	return nil
+}
+
+// isWholeProject reports whether the user has named the project's directory. Its services can only fail over if
+// their named volumes are mirrored too.
+func (m *pathMover) isWholeProject(projects []live.Placement) bool {
+	return !m.back && slices.ContainsFunc(projects, func(p live.Placement) bool {
+		return p.Metadata.Namespace == m.namespace && slices.Contains(m.paths, p.Spec.Directory)
+	})
+}
+
+// directoryVolumes selects a namespace, and returns its volumes that are not mirrored.
+func directoryVolumes(ctx context.Context, cluster *client.Cluster, namespace string) ([]*skeinv1.VolumeInfo, error) {
+	cluster.Namespace = namespace
+	volumes, err := claimedVolumes(ctx, cluster)
+	return slices.DeleteFunc(volumes, func(v *skeinv1.VolumeInfo) bool { return v.GetMirror() != nil || conversionObstacle(v) != "" }), err
+}
+
+// mirrorClaims converts those of the planned claims that the move has not converted.
+func (m *pathMover) mirrorClaims(c *cli.Context) error {
+	if len(m.claims) == 0 {
+		return nil
+	}
+	remaining, err := directoryVolumes(c.Context, m.cluster, m.namespace)
+	if err != nil {
+		return err
+	}
+	remaining = slices.DeleteFunc(remaining, func(v *skeinv1.VolumeInfo) bool { return !slices.Contains(claimNames(m.claims), v.GetClaim()) })
+
+	conv, err := newConverter(m.Session, c, m.cluster)
+	if err != nil {
+		return err
+	}
+	return conv.convertListed(c.Context, m.cluster, remaining)
+}
+
+func claimNames(volumes []*skeinv1.VolumeInfo) (names []string) {
+	for _, v := range volumes {
+		names = append(names, v.GetClaim())
+	}
+	return names
 }
 
 func checkMayMove(ctx context.Context, cluster *client.Cluster) error {
@@ -136,6 +185,9 @@ func confirmMoves(s *cmdutil.Session, c *cli.Context, movers []*pathMover) error
 	var text string
 	for _, m := range movers {
 		text += describePlan(m.namespace, m.plan, m.back)
+		if len(m.claims) > 0 {
+			text += fmt.Sprintf("  Mirror these volumes of %s too, unless they decline that: %s. Their services restart.\n", m.namespace, strings.Join(claimNames(m.claims), ", "))
+		}
 	}
 	if text == "" {
 		return nil
@@ -276,6 +328,7 @@ type pathMover struct {
 	paths     []string
 	back      bool
 	plan      *skeinv1.PathMovePlan // that the user has seen
+	claims    []*skeinv1.VolumeInfo // the directory volumes that are converted afterwards
 }
 
 func (m *pathMover) request(id string) *skeinv1.MovePathsRequest {

@@ -38,6 +38,8 @@ type Replica struct {
 	PodContainer string
 	Digest       string // of the image in skein
 	Index        int
+	// Removed means that Docker no longer has the container, so that Import keeps what it has copied ahead.
+	Removed bool
 }
 
 func (c *Copier) copyOf(from, to string) *layerstore.Copy {
@@ -86,6 +88,9 @@ func (c *Copier) Import(ctx context.Context, namespace string, replicas []Replic
 		var errs []error
 		for _, r := range replicas {
 			l := &layerstore.Layer{Namespace: namespace, ID: idFor(r.ID), Container: r.PodContainer, Replica: r.Index}
+			if r.Removed && !slices.ContainsFunc(earlier, func(old *layerstore.Layer) bool { return old.ID == l.ID }) {
+				continue
+			}
 			if final { // no Pod starts before the move has stored its next phase
 				l.Image = r.Digest
 				l.Docker.ID = r.ID
@@ -108,6 +113,9 @@ func (c *Copier) Import(ctx context.Context, namespace string, replicas []Replic
 	}
 
 	return forEach(replicas, func(r Replica) error {
+		if r.Removed {
+			return nil
+		}
 		from, err := c.Locate(ctx, r.Container)
 		if err != nil {
 			return err

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 
 	"github.com/skein-dev/skein/cli/internal/client"
 	"github.com/skein-dev/skein/cli/internal/clierr"
@@ -47,6 +48,32 @@ func (m *Move) FallBack(ctx context.Context, reason string) error {
 		}
 	}
 	return m.restartDocker(ctx)
+}
+
+// CheckAnonymous refuses to end a move in by hand if that would leave an anonymous volume without its container.
+// Compose would create an empty one.
+func (m *Move) CheckAnonymous(ctx context.Context) error {
+	if m.phase() != dockerproject.InStopping && m.phase() != dockerproject.InImporting {
+		return nil
+	}
+
+	for _, p := range m.Group {
+		for _, entry := range p.Containers {
+			i := slices.IndexFunc(p.Volumes, func(v dockerproject.Volume) bool { return v.Anonymous && v.Service == entry.Service })
+			if i < 0 {
+				continue
+			}
+			_, err := m.find(ctx, entry)
+			if dockerengine.IsNotFound(err) {
+				return clierr.Failed(`run "`+p.MoveInCommand()+`" first; the move back then creates the container with that volume`,
+					"the container %s no longer exists, so Docker would lose its anonymous volume %s; nothing was changed", entry.Name, p.Volumes[i].Target)
+			}
+			if err != nil {
+				return err
+			}
+		}
+	}
+	return nil
 }
 
 // checkContainers ends the fallback unless Docker's containers can continue with skein's data.

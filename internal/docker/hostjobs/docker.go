@@ -16,11 +16,15 @@ type change struct {
 	advice     string
 }
 
-func isDocker(w word) bool {
-	name := path.Base(w.value)
-	isProgram := !strings.Contains(w.value, "/") || strings.HasSuffix(path.Dir(w.value), "bin")
-	return isProgram && (name == "docker" || name == "docker-compose")
+// isProgram reports whether a word runs one of some programs.
+func isProgram(w word, names ...string) bool {
+	isInPath := !strings.Contains(w.value, "/") || strings.HasSuffix(path.Dir(w.value), "bin")
+	return isInPath && slices.Contains(names, path.Base(w.value))
 }
+
+func isDocker(w word) bool { return isProgram(w, "docker", "docker-compose") }
+
+func isOrchestrator(w word) bool { return isDocker(w) || isSkein(w) }
 
 // valueFlags take the next word as their value, in the commands in which it could be taken for an operand.
 var valueFlags = []string{

@@ -31,6 +31,8 @@ type Project struct {
 	Files           []string
 	Containers      []Container
 	Volumes         []string // the names of those that skein has taken
+	// InDocker reverses the search: it finds the lines that use the project through skein.
+	InDocker bool
 }
 
 // A Container is one of a project's containers in Docker.
@@ -264,9 +266,14 @@ func (s *search) commandOf(text string, f format, sh *shell) (start int, _ *shel
 
 // examine returns the changes that a command needs, and reads the scripts that it names.
 func (s *search) examine(c command, depth int) (changes []change) {
-	if i := slices.IndexFunc(c.words, isDocker); i >= 0 && !c.onlyPrints() {
+	if i := slices.IndexFunc(c.words, isOrchestrator); i >= 0 && !c.onlyPrints() {
 		for n := range s.projects {
-			changes = append(changes, s.projects[n].changesOf(c, i)...)
+			switch p := &s.projects[n]; {
+			case p.InDocker && isSkein(c.words[i]):
+				changes = append(changes, p.skeinChangesOf(c, i)...)
+			case !p.InDocker && isDocker(c.words[i]):
+				changes = append(changes, p.changesOf(c, i)...)
+			}
 		}
 		return changes
 	}

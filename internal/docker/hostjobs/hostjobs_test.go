@@ -87,6 +87,29 @@ func TestCommands(t *testing.T) {
 	}
 }
 
+func TestCommandsOfSkein(t *testing.T) {
+	returning := notes
+	returning.InDocker = true
+	for command, want := range map[string]string{
+		`skein -p notes exec -T db -- pg_dump -n other | gzip >/srv/dump.gz`: `run "docker compose exec -T" in /home/ana/notes instead`,
+		`cd /home/ana/notes && /usr/bin/skein scale db=0`:                    `run "docker compose scale" in /home/ana/notes instead`,
+		`cd /home/ana/notes && skein restart --namespace=other`:              "",
+		`skein status --check -p notes`:                                      "",
+		`docker exec notes_db pg_dump`:                                       "",
+	} {
+		s := &search{root: "/nonexistent", projects: []Project{returning}, visited: map[string]bool{}}
+		var got string
+		for _, c := range parse(command, 0, s.newShell("/etc/crontab", script)) {
+			for _, change := range s.examine(c, 0) {
+				got += change.advice
+			}
+		}
+		if got != want {
+			t.Errorf("%s:\n got %s\nwant %s", command, got, want)
+		}
+	}
+}
+
 func TestFilesAndTheirScripts(t *testing.T) {
 	got := find(t, map[string]string{
 		"/etc/passwd":                  "ana:x:1000:1000::/home/ana:/bin/sh\n",

@@ -272,7 +272,7 @@ func unsplit(words []word, i int) string {
 // add appends a command, and those of the script that it passes to a shell of the host.
 func (p *parser) add(words []word) {
 	c := command{line: p.line, words: words, shell: p.shell}
-	if slices.ContainsFunc(words, isDocker) {
+	if slices.ContainsFunc(words, isOrchestrator) {
 		c.shell = p.shell.clone() // the rest of the line may change the directory
 		p.commands = append(p.commands, c)
 		return

@@ -279,7 +279,9 @@ func (m *groupMove) switchOver(ctx context.Context) error {
 
 	m.progress("Starting %s in skein")
 	if err := m.steps.Start(ctx, starting); err != nil {
-		return err
+		f := summarize(ctx, err)
+		f.Hint = "" // it names objects that the fallback deletes
+		return f
 	}
 	return m.judge(ctx)
 }

@@ -207,6 +207,7 @@ func (c *command) planAndMove(ctx context.Context, groups []*group) (failures []
 		return []error{err}
 	}
 	printOutlook(c.Session.Text())
+	c.warnAboutJobs()
 	if c.DryRun {
 		return failures
 	}
@@ -300,6 +301,9 @@ func (c *command) continueMove(ctx context.Context, records []*dockerproject.Pro
 	}
 
 	move := &handover.Move{Host: c.Host, Cluster: handover.NewCluster(c.opt, c.cluster), Group: records}
+	if err := move.CheckAnonymous(ctx); err != nil {
+		return err
+	}
 	if records[0].Phase.Inward() {
 		err = move.FallBack(ctx, `"skein down --to-docker" has ended the move`)
 	} else {

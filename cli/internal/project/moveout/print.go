@@ -1,6 +1,7 @@
 package moveout
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"io"
@@ -12,6 +13,7 @@ import (
 	"github.com/skein-dev/skein/cli/internal/handover"
 	"github.com/skein-dev/skein/cli/internal/textutil"
 	"github.com/skein-dev/skein/internal/docker/dockerproject"
+	"github.com/skein-dev/skein/internal/docker/hostjobs"
 	"github.com/skein-dev/skein/internal/project/imagename"
 	"github.com/skein-dev/skein/internal/text/bytesize"
 )
@@ -123,4 +125,16 @@ func (c *command) printKeptVolumes(ctx context.Context, records []*dockerproject
 func printOutlook(w io.Writer) {
 	fmt.Fprintln(w, "The services restart, and stay down while any volume is written. Replaced data and images are kept. "+
 		"Updates, undo and skein's backups of new data end. If Docker fails to start a project, skein resumes it.")
+}
+
+// warnAboutJobs names the lines of the host's jobs that use a planned project through skein.
+func (c *command) warnAboutJobs() {
+	var projects []hostjobs.Project
+	for _, p := range c.planned {
+		projects = append(projects, hostjobs.Project{Name: cmp.Or(p.record.Name, p.namespace), Namespace: p.namespace, Directory: p.project.Directory, InDocker: true})
+	}
+
+	for _, job := range hostjobs.Find("/", projects) {
+		c.Session.Warn([]string{fmt.Sprintf("the job in %s:%d stops working, and may then overwrite a dump with an empty one; %s", job.File, job.Line, job.Advice)})
+	}
 }

@@ -47,6 +47,21 @@ func (p *Project) planMounts(in *Input) {
 			p.checkUnclaimed(in, &service)
 		}
 	}
+	if p.Interrupted(in.Node) && p.Record.Attempt != "" {
+		p.keepRecorded()
+	}
+}
+
+// keepRecorded adds the volumes that Docker no longer describes, as after "docker compose down" during an
+// interruption. The move then takes such a volume, or fails if it was deleted.
+func (p *Project) keepRecorded() {
+	for _, v := range p.Record.Volumes {
+		isPlanned := slices.ContainsFunc(p.Imports, func(other Import) bool { return other.Claim == v.Claim && other.Shared == v.Shared })
+		isActive := slices.ContainsFunc(p.Description.Services, func(s compose.DescribedService) bool { return s.Name == v.Service && !s.Inactive })
+		if !isPlanned && isActive {
+			p.addRecorded(v)
+		}
+	}
 }
 
 // hasTakenVolumes reports whether an interrupted move may have renamed volumes, so that Docker no longer
@@ -62,17 +77,22 @@ func (p *Project) planRecorded() {
 	}
 
 	for _, v := range p.Record.Volumes {
-		source := "volume " + v.Name
-		if v.Anonymous {
-			source = "anonymous volume " + v.Target
-		}
-		if v.Claim != "" && !p.hasClaim(v.Claim) {
-			p.refuse("", "the claim of the %s was deleted", source)
-		}
-
-		p.addMount(v.Service, source, "moves as planned before the interruption")
-		p.Imports = append(p.Imports, Import{Volume: v})
+		p.addRecorded(v)
 	}
+}
+
+func (p *Project) addRecorded(v dockerproject.Volume) {
+	source := "volume " + v.Name
+	if v.Anonymous {
+		source = "anonymous volume " + v.Target
+	}
+	if v.Claim != "" && !p.hasClaim(v.Claim) {
+		p.refuse("", "the claim of the %s was deleted", source)
+	}
+
+	p.Mounts = slices.DeleteFunc(p.Mounts, func(m Mount) bool { return m.Service == v.Service && m.Source == source })
+	p.addMount(v.Service, source, "moves as planned before the interruption")
+	p.Imports = append(p.Imports, Import{Volume: v})
 }
 
 // checkRecorded refuses to start a service without a volume that the interrupted move did not include.
