@@ -188,6 +188,10 @@ func (s *serverStory) growAndPullFirstPlug() {
 	s.run(0, "skein volume mirror ./shop ./proxy --yes", "persistentvolumeclaim/uploads is mirrored")
 	s.sh("test ! -e shop/pgdata")
 	s.verifyOrders("the conversions")
+
+	// The owner's backup no longer has the mirrored volumes, so skein's must.
+	s.awaitScript("skein status | grep 'does not show the data of volume shop/uploads'")
+	s.run(0, "echo a-passphrase-for-this-test >/root/pass; mkdir /srv/backup; skein backup create /srv/backup --passphrase-file /root/pass")
 	s.awaitScript("! skein volume ls -A | grep -E 'syncing|one copy'")
 	s.tryRun("skein volume ls -A; skein get pods -A -o wide; skein doctor failover")
 

@@ -232,11 +232,11 @@ func TestMoveSurvivesAPurgeOfDocker(t *testing.T) {
 	notes := s.startVisitor("notes")
 	s.run(0, moveInCommand)
 
-	// The first attempt deletes all but the volumes, whose views then end.
+	// The first attempt deletes all but the volumes, whose views then end. Newer packages delete no data.
 	const purge = "DEBIAN_FRONTEND=noninteractive apt-get purge --yes --quiet docker.io"
-	s.tryRun(purge)
+	s.tryRun(purge + "; rm -rf /var/lib/docker")
 	s.awaitScript("! ls /etc/systemd/system/skein-view-*")
-	s.run(0, purge+" && rm -rf /var/lib/docker")
+	s.run(0, "{ ! dpkg --status docker.io || "+purge+"; } && rm -rf /var/lib/docker")
 	notes.verify("the purge")
 
 	s.reboot()
