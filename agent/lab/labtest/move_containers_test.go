@@ -213,5 +213,5 @@ volumes: {named: {}}`
 	s.run(0, "docker exec removed-app-1 cat /mark /named/mark /anonymous/mark", "kept\nkept\nkept")
 
 	interrupt("deleted", "docker compose down --volumes")
-	s.run(1, moveInCommand+" -p deleted", "its data was deleted in Docker")
+	s.run(4, moveInCommand+" -p deleted", "its data was deleted in Docker")
 }

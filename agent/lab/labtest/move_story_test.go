@@ -184,7 +184,8 @@ func (s *serverStory) growAndPullFirstPlug() {
 	}
 	s.grow()
 
-	s.run(0, "skein status", "skein volume mirror")
+	s.run(0, "skein status", "skein doctor failover")
+	s.run(0, "! skein doctor failover", "skein volume mirror")
 	s.run(0, "skein volume mirror ./shop ./proxy --yes", "persistentvolumeclaim/uploads is mirrored")
 	s.sh("test ! -e shop/pgdata")
 	s.verifyOrders("the conversions")
