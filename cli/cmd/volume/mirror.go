@@ -24,7 +24,7 @@ func mirrorVolumeCommand(s *cmdutil.Session) *cli.Command {
 		UsageText: `skein volume mirror data
 skein volume mirror data --off       convert it back to a directory
 skein volume mirror ./pgdata         convert a bind mount of a project in place
-skein volume mirror .                convert those in this directory, and its project's volumes
+skein volume mirror .                convert a project's paths and volumes
 skein volume mirror --all -n shop    convert all claims in a namespace
 skein volume mirror --all -A         convert those of all namespaces
 skein volume mirror --default        mirror new claims that name no class
