@@ -13,7 +13,9 @@ import (
 // A link stands for the view, and this process for a container that has mounted the link's first target.
 func TestReaderOfAReplacedDirectoryIsReportedUntilItRestarts(t *testing.T) {
 	t.Parallel()
-	first, second, view := t.TempDir(), t.TempDir(), t.TempDir()+"/_data"
+	first := t.TempDir()
+	second := t.TempDir()
+	view := t.TempDir() + "/_data"
 	project := &dockerproject.Project{}
 	project.Phase = dockerproject.Moved
 	project.Volumes = []dockerproject.Volume{{Claim: "uploads", Path: view, View: true}}
