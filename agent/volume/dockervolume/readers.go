@@ -11,6 +11,7 @@ import (
 
 	"github.com/skein-dev/skein/internal/docker/dockerproject"
 	"github.com/skein-dev/skein/internal/project/inplace"
+	"github.com/skein-dev/skein/runtime/disk"
 )
 
 // A readerCheck finds the containers that have mounted a view before it got another directory. They keep
@@ -53,7 +54,7 @@ func isOutdated(r dockerproject.Reader) bool {
 	}
 	defer root.Close()
 
-	fd, err := unix.Openat2(int(root.Fd()), r.Target, &unix.OpenHow{Flags: unix.O_PATH | unix.O_CLOEXEC, Resolve: unix.RESOLVE_IN_ROOT})
+	fd, err := disk.Openat2(int(root.Fd()), r.Target, &unix.OpenHow{Flags: unix.O_PATH | unix.O_CLOEXEC, Resolve: unix.RESOLVE_IN_ROOT})
 	if err != nil {
 		return false
 	}
