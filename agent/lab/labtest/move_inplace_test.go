@@ -26,14 +26,14 @@ services:
     volumes: ["./pgdata:/var/lib/postgresql/data"]
   migrate:
     image: registry.test:5000/busybox
-    command: sh -c "echo run >>/work/runs"
-    volumes: ["./work:/work"]
+    command: sh -c "echo run >>/spool/runs"
+    volumes: ["./spool:/spool"]
   shell:
     image: registry.test:5000/busybox
     restart: always
     command: sleep 1000000
     stop_grace_period: 0s
-    volumes: ["./work:/work", "./work/in:/in", "./site.conf:/site.conf:ro"]
+    volumes: ["./spool:/spool", "./spool/in:/in", "./site.conf:/site.conf:ro"]
 volumes:
   uploads:
 `
@@ -78,14 +78,14 @@ func TestMoveInPlaceAndMirror(t *testing.T) {
 	s.sh("mkdir -p /tmp/ci/notes; cat >notes/compose.yaml <<'END'" + inPlaceProject + "END\n" +
 		"cp notes/compose.yaml /tmp/ci/notes; echo setting >notes/site.conf")
 
-	s.sh("docker run --detach --name first --volume /srv/stacks/notes/work:/work registry.test:5000/busybox sleep 1000")
-	s.run(1, "cd notes; skein apply --in-place", "container first can also write to /srv/stacks/notes/work")
-	s.sh("docker rm --force first; rmdir notes/work")
+	s.sh("docker run --detach --name first --volume /srv/stacks/notes/spool:/spool registry.test:5000/busybox sleep 1000")
+	s.run(1, "cd notes; skein apply --in-place", "container first can also write to /srv/stacks/notes/spool")
+	s.sh("docker rm --force first; rmdir notes/spool")
 
 	s.run(0, "cd notes; skein apply --in-place", "now stops project notes if Docker starts it", "may now mount /srv/stacks/notes/pgdata for writing on node h1",
 		"namespace/notes created", "projectplacement/project created")
 	notes := s.startVisitor("notes")
-	s.expect(0, "skein token create --role edit -n notes --quiet >/tmp/ci/token; test -s pgdata/PG_VERSION && test -s work/runs")
+	s.expect(0, "skein token create --role edit -n notes --quiet >/tmp/ci/token; test -s pgdata/PG_VERSION && test -s spool/runs")
 	s.expect(0, "skein status", "notes has data in host directories")
 	s.expectNoChange()
 
@@ -96,7 +96,7 @@ func TestMoveInPlaceAndMirror(t *testing.T) {
 	s.expect(0, "VERSION=2 skein apply --trial")
 	notes.verify("a good trial")
 	s.sh("echo VERSION=2 | tee notes/.env >/tmp/ci/notes/.env")
-	runs := s.sh("cat notes/work/runs")
+	runs := s.sh("cat notes/spool/runs")
 
 	// A container of Docker keeps its directory.
 	s.sh("docker run --detach --name reader --volume /srv/stacks/notes/data:/data:ro registry.test:5000/busybox sleep 1000")
@@ -137,12 +137,12 @@ func TestMoveInPlaceAndMirror(t *testing.T) {
 	s.expect(0, "skein volume mirror --off . --yes", "/srv/stacks/notes/pgdata is in place on h1")
 	notes.verify("the move back")
 	s.expect(0, "stat -c %u pgdata/PG_VERSION; rm -r *.moved-to-skein-* data/.ballast", "999")
-	if got := s.sh("cat notes/work/runs"); got != runs {
+	if got := s.sh("cat notes/spool/runs"); got != runs {
 		s.Errorf("the moves have repeated the migration: %q, then %q", runs, got)
 	}
 	s.expectNoChange()
 
-	s.expect(0, "skein volume undelete dir-work -n notes && skein volume rm dir-work -n notes")
+	s.expect(0, "skein volume undelete dir-spool -n notes && skein volume rm dir-spool -n notes")
 
 	s.grow()
 	s.awaitVoters(3)
@@ -160,11 +160,11 @@ func TestMoveInPlaceAndMirror(t *testing.T) {
 func (s inPlaceServer) checkGrant() {
 	s.Helper()
 	s.expect(6, asCI("skein apply --in-place"), "only a cluster administrator")
-	s.expect(6, asCI("sed 's#./work/in:#/srv/media:#' compose.yaml >other.yaml; skein apply -f other.yaml"), "may not mount /srv/media for writing")
+	s.expect(6, asCI("sed 's#./spool/in:#/srv/media:#' compose.yaml >other.yaml; skein apply -f other.yaml"), "may not mount /srv/media for writing")
 	s.expect(1, asCI("skein exec shell -- sh -c 'echo >/site.conf'"), "Read-only file system")
 	s.expect(0, asCI("skein run --rm --no-deps shell cat /site.conf"), "setting")
 
-	s.expect(0, asCI(`skein exec shell -- sh -c 'mv /work/in /work/old && ln -s /srv/media /work/in' && skein delete pod -n notes -l app=shell`))
-	s.expect(0, "for i in $(seq 30); do skein get pods -n notes -o json | grep 'leads out of /srv/stacks/notes/work' && exit; sleep 1; done; false")
-	s.expect(0, "rm work/in; skein delete pod -n notes -l app=shell; skein rollout status deployment/shell -n notes")
+	s.expect(0, asCI(`skein exec shell -- sh -c 'mv /spool/in /spool/old && ln -s /srv/media /spool/in' && skein delete pod -n notes -l app=shell`))
+	s.expect(0, "for i in $(seq 30); do skein get pods -n notes -o json | grep 'leads out of /srv/stacks/notes/spool' && exit; sleep 1; done; false")
+	s.expect(0, "rm spool/in; skein delete pod -n notes -l app=shell; skein rollout status deployment/shell -n notes")
 }
