@@ -546,7 +546,7 @@ bench: test-deps build bench-proxies docker-deps docker-hosts $(RESTIC)/bin/rest
 	@command -v psql >/dev/null || $(INSTALL) postgresql-client
 	@$(UNPACK) containerd fio skopeo
 	$(GO) build -o bin/bench ./agent/agenttest/bench
-	PATH=$(PROXIES)/bin:$(KUBERNETES)/bin:$(RESTIC)/bin:$$PATH bin/bench -n $(N) -run '$(RUN)' -machines $(MACHINES) -backup-mb $(BACKUP_MB) -files-mb $(FILES_MB) -snapshot-mb $(SNAPSHOT_MB) -revert-mb $(REVERT_MB) -revert-mirrors $(REVERT_MIRRORS) -rehearsal-mb $(REHEARSAL_MB) -crds '$(CRDS)' -chart '$(CHART)' $(if $(BESIDE),-beside .cache/commit/$(BESIDE))
+	PATH=$(PROXIES)/bin:$(KUBERNETES)/bin:$(RESTIC)/bin:$$PATH bin/bench -n $(N) -run '$(RUN)' -scenes '$(SCENES)' -machines $(MACHINES) -backup-mb $(BACKUP_MB) -files-mb $(FILES_MB) -snapshot-mb $(SNAPSHOT_MB) -revert-mb $(REVERT_MB) -revert-mirrors $(REVERT_MIRRORS) -rehearsal-mb $(REHEARSAL_MB) -crds '$(CRDS)' -chart '$(CHART)' $(if $(BESIDE),-beside .cache/commit/$(BESIDE))
 
 .PHONY: bench-packages
 bench-packages: test-deps payload ## Run the Go benchmarks of every package

@@ -70,6 +70,8 @@ type bench struct {
 	revertMirrors int // of its volume
 	rehearsalMB   int // size of the larger database in chapter "rehearsals"
 
+	scenes *regexp.Regexp // selects the parts of chapter "daily"
+
 	systems       string             // names of the systems in chapters "one-server-*"
 	serverMedians map[string]float64 // results of chapter "one-server-30", by build and figure
 }
@@ -89,10 +91,15 @@ func run(ctx context.Context) error {
 	crds := flag.String("crds", "", "directory with YAML files of CustomResourceDefinitions, for chapter custom-resources")
 	chart := flag.String("chart", "", "SVG file to write with the results of chapter docker-swarm")
 	systems := flag.String("systems", "docker,directories,default", "systems to measure in chapters one-server-30 and one-server-100")
+	scenes := flag.String("scenes", "", "regular expression that selects the parts of chapter daily, by the names that start its figures")
 	flag.Parse()
 	want, err := regexp.Compile(*only)
 	if err != nil {
 		return fmt.Errorf("invalid -run: %w", err)
+	}
+	wantScenes, err := regexp.Compile(*scenes)
+	if err != nil {
+		return fmt.Errorf("invalid -scenes: %w", err)
 	}
 	dir, err := os.MkdirTemp("", "skein-bench-")
 	if err != nil {
@@ -104,7 +111,7 @@ func run(ctx context.Context) error {
 		backupMB: max(*backupMB, 10), filesMB: max(*filesMB, 100), snapshotMB: max(*snapshotMB, 500),
 		revertMB: max(*revertMB, 1), revertMirrors: min(max(*revertMirrors, 0), 1), rehearsalMB: max(*rehearsalMB, 100),
 		otherBuild: *otherBuild, crds: *crds, chart: *chart, dir: dir, out: os.Stdout,
-		systems: *systems, serverMedians: map[string]float64{},
+		scenes: wantScenes, systems: *systems, serverMedians: map[string]float64{},
 	}
 	b.printHeader()
 	builds := []string{ownBuild}
@@ -214,6 +221,7 @@ var chapters = []chapter{
 	{"docker-swarm", dockerSwarm},
 	{"one-server-30", oneServer(fewProjects)},
 	{"one-server-100", oneServer(manyProjects)},
+	{"daily", daily},
 	{"move", moves},
 	{"convert-path", convertPath},
 	{"convert-claim", convertClaim},

@@ -175,7 +175,7 @@ func (d *dockerCluster) docker(node string, args ...string) (string, error) {
 // runDockerClient runs a program against the engine that was started with dir.
 func runDockerClient(ctx context.Context, dir, program string, args ...string) (string, error) {
 	cmd := exec.CommandContext(ctx, program, args...)
-	cmd.Env = []string{"DOCKER_HOST=unix://" + filepath.Join(dir, "docker.sock"), "DOCKER_CONFIG=" + filepath.Dir(dir)}
+	cmd.Env = dockerClientEnv(dir)
 	var stderr strings.Builder
 	cmd.Stderr = &stderr
 	out, err := cmd.Output()
@@ -183,6 +183,10 @@ func runDockerClient(ctx context.Context, dir, program string, args ...string) (
 		return "", fmt.Errorf("%s %s: %w: %s", program, strings.Join(args, " "), err, strings.TrimSpace(stderr.String()))
 	}
 	return strings.TrimSpace(string(out)), nil
+}
+
+func dockerClientEnv(dir string) []string {
+	return []string{"DOCKER_HOST=unix://" + filepath.Join(dir, "docker.sock"), "DOCKER_CONFIG=" + filepath.Dir(dir)}
 }
 
 // deploy refers to the image by its ID. With a tag, Swarm would contact a registry for every task.
