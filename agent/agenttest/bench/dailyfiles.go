@@ -107,7 +107,11 @@ func writeToolbox(archive, name string, more ...v1.Layer) error {
 	if err != nil {
 		return err
 	}
-	return tarball.WriteToFile(archive, refs.MustParseReference(name), img)
+	tag, err := refs.NewTag(name)
+	if err != nil {
+		return err
+	}
+	return tarball.WriteToFile(archive, tag, img)
 }
 
 // layerOf returns an uncompressed layer, as in "docker save", with executable files.
