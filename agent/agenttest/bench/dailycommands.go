@@ -92,7 +92,7 @@ func serverScene(projects int) dailyScene {
 		{name: "describe deploy/app", skein: "skein describe deploy/app -n " + project},
 		{name: "explain deploy/app", skein: "skein explain deploy/app -n " + project},
 		{skein: "skein explain node/n1"},
-		{skein: "skein doctor failover"},
+		{skein: "skein doctor failover", exitCode: 1}, // the loss of the only server is a problem
 		{skein: "skein doctor net"},
 		{skein: "skein router status"},
 		{skein: "skein audit --tail 100"},

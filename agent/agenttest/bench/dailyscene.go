@@ -30,6 +30,7 @@ type dailyStep struct {
 	name          string // replaces skein's command in the figure's name
 	skein, docker string
 	goal          string
+	exitCode      int // of skein's command
 
 	// The following are not timed.
 	generate func(*dailyBench) error // writes an input for both systems
@@ -117,7 +118,12 @@ func (d *dailyBench) runStep(system *dailySystem, scene dailyScene, step dailySt
 	if !sleep(d.ctx, pause) {
 		return commandRun{}, d.ctx.Err()
 	}
-	return system.run(d.ctx, dir, strings.ReplaceAll(system.commandOf(step), recipientWord, d.recipient))
+
+	run, err := system.run(d.ctx, dir, strings.ReplaceAll(system.commandOf(step), recipientWord, d.recipient))
+	if exit, ok := errors.AsType[*exec.ExitError](err); ok && exit.ExitCode() == step.exitCode {
+		return run, nil
+	}
+	return run, err
 }
 
 func (s stepSamples) figure(scene dailyScene, step dailyStep) figure {

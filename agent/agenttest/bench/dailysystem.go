@@ -91,10 +91,12 @@ func (s *dailySystem) run(ctx context.Context, dir, command string) (commandRun,
 	out := &timedOutput{last: start}
 	cmd.Stdout = out
 	cmd.Stderr = out
-	if err := cmd.Run(); err != nil {
-		return commandRun{}, fmt.Errorf("%s: %w: %s", command, err, out.tail)
+	err := cmd.Run()
+	run := commandRun{took: time.Since(start), silence: max(out.silence, time.Since(out.last))}
+	if err != nil {
+		return run, fmt.Errorf("%s: %w: %s", command, err, out.tail)
 	}
-	return commandRun{took: time.Since(start), silence: max(out.silence, time.Since(out.last))}, nil
+	return run, nil
 }
 
 // timedOutput records the pauses and the end of a command's output.
