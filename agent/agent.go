@@ -172,7 +172,7 @@ func (a *Agent) Run(ctx context.Context) error {
 	err := runLayers(ctx,
 		together(c.ports.Mux.Run, a.disks.data.Run, a.disks.volumes.Run, a.network.runFirewall),
 		together(c.raft.Run, a.api.serveNodes),
-		together(c.replica.Run, c.stateCopier.Run, c.gossip.Run, a.auth.renewCertificate),
+		together(c.replica.Run, c.stateCopier.Run, c.gossip.Run, c.repeatSuspicions, a.auth.renewCertificate),
 		together(
 			c.Run, c.watchKeys, c.format.WatchPeers, c.watchGeneration, c.maintainLog, c.writeSnapshots,
 			a.auth.renewServingCertificate, after(c.joinGossip, a.node.provideDemoImages),

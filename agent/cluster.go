@@ -513,6 +513,21 @@ func (g *clusterGroup) suspect(r gossip.Report) {
 	})
 }
 
+// repeatSuspicions reports this node's suspicions to each new leader, until ctx is canceled.
+func (g *clusterGroup) repeatSuspicions(ctx context.Context) error {
+	changed := g.LeaderChanged()
+	for {
+		select {
+		case <-ctx.Done():
+			return nil
+		case <-changed:
+		}
+
+		changed = g.LeaderChanged()
+		g.gossip.LeaderChanged()
+	}
+}
+
 // gossipPeers lists all other nodes.
 func (g *clusterGroup) gossipPeers() []gossip.Peer {
 	var out []gossip.Peer

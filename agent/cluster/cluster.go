@@ -62,7 +62,7 @@ type Duties interface {
 	Sign(ctx context.Context, node string, publicKey []byte) (certificate []byte, err error)
 	SourcesOf(ctx context.Context, node string, send func(*skeinv1.SourcesResponse) error) error
 	SendRouterSecrets(ctx context.Context, send func(*skeinv1.RouterSecretsResponse) error) error
-	Suspect(node string, req *skeinv1.SuspectRequest)
+	Suspect(node string, req *skeinv1.SuspectRequest) error
 	Lease(ctx context.Context, node string, pods []string) (granted []string, err error)
 	LeaseAddresses(ctx context.Context, node string, claims []*skeinv1.AddressClaim) (granted []string, err error)
 	EndpointsAcked(node string, index uint64)

@@ -154,18 +154,40 @@ func (c *Cluster) sendSuspicions(ctx context.Context) error {
 	}
 }
 
+// sendSuspicion retries briefly, because a new leader refuses reports until its term has begun.
 func (c *Cluster) sendSuspicion(ctx context.Context, req *skeinv1.SuspectRequest) {
+	const retryFor, retryInterval = 200 * time.Millisecond, 10 * time.Millisecond
+
+	end := time.Now().Add(retryFor)
+	for {
+		err := c.reportSuspicion(ctx, req)
+		if err == nil {
+			return
+		}
+		if time.Now().After(end) {
+			c.log.Debug("cannot report suspicion to the leader", "node", req.GetNode(), "err", err)
+			return
+		}
+
+		select {
+		case <-ctx.Done():
+			return
+		case <-time.After(retryInterval):
+		}
+	}
+}
+
+func (c *Cluster) reportSuspicion(ctx context.Context, req *skeinv1.SuspectRequest) error {
 	leader := c.Leader()
 	switch leader {
 	case "", req.GetNode():
-		return // gossip repeats the report every second, and when the leader changes
+		return nil // gossip repeats the report every second, and when the leader changes
 	case c.name:
-		c.duties.Suspect(leader, req)
-		return
+		return c.duties.Suspect(leader, req)
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, notifyTimeout)
 	defer cancel()
-	if _, err := c.Client(leader).Suspect(ctx, req); err != nil {
-		c.log.Debug("cannot report suspicion to the leader", "node", req.GetNode(), "err", err)
-	}
+	_, err := c.Client(leader).Suspect(ctx, req)
+	return err
 }

@@ -381,12 +381,16 @@ func (l *Leader) active() *leadership {
 	return l.current
 }
 
-// Suspect records that reporter has started or stopped missing a node's heartbeats. Reporters
-// resend their suspicions to each new leader, so dropping a report between terms is harmless.
-func (l *Leader) Suspect(reporter string, report *skeinv1.SuspectRequest) {
-	if r := l.active(); r != nil {
-		r.health.Suspect(reporter, report)
+// Suspect records that reporter has started or stopped missing a node's heartbeats. It returns
+// consensus.ErrNotLeader between terms.
+func (l *Leader) Suspect(reporter string, report *skeinv1.SuspectRequest) error {
+	r := l.active()
+	if r == nil {
+		return consensus.ErrNotLeader
 	}
+
+	r.health.Suspect(reporter, report)
+	return nil
 }
 
 // StreamOpened records that a node's agent has opened a stream to this node.

@@ -129,7 +129,7 @@ func (e *Duties) EndpointsAcked(string, uint64) {}
 
 func (e *Duties) DrainEndpoint(context.Context, state.Key, string) ([]string, error) { return nil, nil }
 
-func (e *Duties) Suspect(string, *skeinv1.SuspectRequest) {}
+func (e *Duties) Suspect(string, *skeinv1.SuspectRequest) error { return nil }
 
 func (e *Duties) Lease(_ context.Context, _ string, pods []string) ([]string, error) {
 	return pods, nil

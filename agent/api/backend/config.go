@@ -44,7 +44,7 @@ type Consensus interface {
 // Duties is the part of this agent that acts as the leader. It receives the reports that nodes send
 // about themselves and each other.
 type Duties interface {
-	Suspect(reporter string, report *skeinv1.SuspectRequest)
+	Suspect(reporter string, report *skeinv1.SuspectRequest) error
 	StreamOpened(node string)
 	StreamClosed(node string)
 	Heard(node string) // records that a report arrived from node

@@ -376,7 +376,9 @@ func (p *peerHandler) Suspect(ctx context.Context, req *skeinv1.SuspectRequest) 
 	if !p.Cfg.Consensus.IsLeader() {
 		return nil, consensus.ErrNotLeader
 	}
-	p.Cfg.Duties.Suspect(identity.PeerName(ctx), req)
+	if err := p.Cfg.Duties.Suspect(identity.PeerName(ctx), req); err != nil {
+		return nil, err
+	}
 	return &skeinv1.SuspectResponse{}, nil
 }
 

@@ -76,7 +76,7 @@ func (m *Machine) evaluate(now time.Time, n *node) time.Time {
 	}
 	// A verification may start before verdicts are allowed, timed to finish just as they become
 	// allowed.
-	early := m.judgeAt.Add(-time.Duration(m.rules.Rounds) * m.rules.Verify)
+	early := m.settledAt(now, n).Add(-time.Duration(m.rules.Rounds) * m.rules.Verify)
 	if now.Before(early) {
 		retryBy(early)
 		return next
@@ -98,6 +98,23 @@ func (m *Machine) evaluate(now time.Time, n *node) time.Time {
 	m.verify(now, n)
 	retryBy(n.probeStart.Add(resultTimeout))
 	return next
+}
+
+// settledAt returns the time from which a new leader may declare n lost. It need not wait if n is
+// the only node that has not connected, and its host does not answer its observers. That is the
+// state after the previous leader has lost power.
+func (m *Machine) settledAt(now time.Time, n *node) time.Time {
+	if !now.Before(m.judgeAt) || n.stream != streamNever || len(n.hostSilentAt) < m.requiredReports(n) {
+		return m.judgeAt
+	}
+
+	for _, other := range m.nodes {
+		isExpected := other != n && other.name != m.self && other.state != Lost
+		if isExpected && other.stream != streamOpen {
+			return m.judgeAt
+		}
+	}
+	return now
 }
 
 // repeatVerdict re-emits a verdict that has not been committed.
@@ -296,7 +313,7 @@ func (m *Machine) handleTwoNodes(now time.Time, n *node, ev Probed) {
 // declare declares a node lost, unless the verdict is delayed by a new term, flapping or the
 // breaker.
 func (m *Machine) declare(now time.Time, n *node, why string, silent []string) {
-	at := maxTime(m.judgeAt, n.since.Add(n.flaps.declareDelay(now)))
+	at := maxTime(m.settledAt(now, n), n.since.Add(n.flaps.declareDelay(now)))
 	if !now.Before(at) {
 		at = m.breaker.allowedAt(now, n, m.rules)
 	}

@@ -11,7 +11,7 @@ import "time"
 
 // Rules holds the state machine's timeouts and limits.
 type Rules struct {
-	Settle  time.Duration // time after the Raft barrier in which a new leader declares no node lost
+	Settle  time.Duration // longest time for which a new leader waits for streams before a verdict
 	Connect time.Duration // time after Settle until a node without a stream is verified
 	Verify  time.Duration // maximum duration of a verification
 	Rounds  int           // consecutive unanswered verifications required; 2 tolerates a 500 ms stall

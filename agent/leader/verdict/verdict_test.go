@@ -168,6 +168,23 @@ func (s *script) report(node string, by ...string) *script {
 	return s
 }
 
+// reportHost is like report, but the observers' probes of the host have not been answered either.
+func (s *script) reportHost(node string, by ...string) *script {
+	for _, r := range by {
+		s.do(Report{Reporter: r, Node: node, Epoch: 1, MachineSilent: true})
+	}
+	return s
+}
+
+// newTerm starts another term, in which only the given nodes connect.
+func (s *script) newTerm(connected ...string) *script {
+	s.do(Term{})
+	for _, n := range connected {
+		s.do(StreamOpen{Node: n, Epoch: 1})
+	}
+	return s
+}
+
 func five() []string { return []string{"n1", "n2", "n3", "n4", "n5"} }
 
 func TestVerdicts(t *testing.T) {
@@ -384,6 +401,25 @@ func TestVerdicts(t *testing.T) {
 				return s
 			},
 			[]string{"suspect n2", "verify n2 by 3", "verify n2 by 3", "lost n2"},
+		},
+		"new leader does not wait if only a silent host is missing": {
+			func(t *testing.T) *script {
+				s := newScript(t, five()...).newTerm("n3", "n4", "n5").reportHost("n2", "n3", "n4")
+				return s.wait(quarter).answer("n2", Silent, 3, Silent)
+			},
+			[]string{"suspect n2", "verify n2 by 3", "lost n2"},
+		},
+		"new leader waits while another node is missing": {
+			func(t *testing.T) *script {
+				return newScript(t, five()...).newTerm("n3", "n4").reportHost("n2", "n3", "n4").wait(quarter)
+			},
+			nil,
+		},
+		"new leader waits for a node whose host answers": {
+			func(t *testing.T) *script {
+				return newScript(t, five()...).newTerm("n3", "n4", "n5").report("n2", "n3", "n4").wait(quarter)
+			},
+			nil,
 		},
 		"a node that never connects to a new leader is verified": {
 			func(t *testing.T) *script {
