@@ -120,11 +120,8 @@ func createClusterBackup(s *cmdutil.Session, c *cli.Context) error {
 		return err
 	}
 
-	opt := clusterbackup.Options{Time: s.Now(), Namespace: backupNamespace(s, c)}
-	bar := output.NewBar(output.NewProgress(s.Redraw, true, s.Columns), "saving", s.Now)
-	if s.ErrTTY && !c.Bool("quiet") {
-		opt.Progress = bar.Set
-	}
+	bar := s.NewBar("saving")
+	opt := clusterbackup.Options{Time: s.Now(), Namespace: backupNamespace(s, c), Progress: bar.Set}
 	if !c.Bool("quiet") {
 		opt.Stored = func(p clusterbackup.Part, size int64) {
 			bar.Reset()

@@ -81,7 +81,6 @@ type clusterRestore struct {
 	start   *skeinv1.RestoreClusterStart
 	out     io.Writer // progress output
 	wait    *wait.Waiter
-	bars    bool // show the progress within each part
 
 	hosts    *hostRestore
 	projects projectResults
@@ -216,7 +215,6 @@ func openClusterRestore(s *cmdutil.Session, c *cli.Context, location *backupLoca
 	if r.start.GetInto() == "" {
 		r.start.Hosts.PathNodes = pathNodes(&chosen.Contents, r.start.GetNamespace())
 	}
-	r.bars = s.ErrTTY && !c.Bool("quiet")
 	if c.Bool("quiet") {
 		r.out = io.Discard
 	}

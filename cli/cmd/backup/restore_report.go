@@ -157,10 +157,8 @@ func (r *clusterRestore) printRestored(g *skeinv1.RestoreGroup, out *skeinv1.Res
 
 // showProgress draws a bar for the part that is read next. Call erase once that part is closed.
 func (r *clusterRestore) showProgress(action string) (erase func()) {
-	bar := output.NewBar(output.NewProgress(r.Redraw, true, r.Columns), action, r.Now)
-	if r.bars {
-		r.backup.Progress = bar.Set
-	}
+	bar := r.NewBar(action)
+	r.backup.Progress = bar.Set
 
 	return func() {
 		r.backup.Progress = nil

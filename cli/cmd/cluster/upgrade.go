@@ -201,7 +201,7 @@ func sendPackage(ctx context.Context, s *cmdutil.Session, api *client.Cluster, p
 	if err != nil {
 		return nil, err
 	}
-	bar := output.NewBar(output.NewProgress(s.Redraw, s.ErrTTY, s.Columns), p.GetName(), s.Now)
+	bar := s.NewBar(p.GetName())
 	defer bar.Clear()
 	message := &skeinv1.UploadPackageRequest{Package: p}
 	chunk := make([]byte, packageChunkSize)
@@ -215,9 +215,7 @@ func sendPackage(ctx context.Context, s *cmdutil.Session, api *client.Cluster, p
 		}
 		message = &skeinv1.UploadPackageRequest{Chunk: chunk[:n]}
 		sent += int64(n)
-		if s.ErrTTY {
-			bar.Set(sent, p.GetSize())
-		}
+		bar.Set(sent, p.GetSize())
 	}
 	return stream.CloseAndReceive()
 }

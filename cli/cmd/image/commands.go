@@ -125,7 +125,7 @@ func pullImage(s *cmdutil.Session, c *cli.Context) error {
 		return err
 	}
 	defer func() { _ = stream.Close() }()
-	progress := output.NewProgress(s.Redraw, s.ErrTTY, s.Columns)
+	progress := s.NewProgress()
 	var errs []error
 	for {
 		msg, err := stream.Receive()

@@ -70,11 +70,10 @@ func importImage(s *cmdutil.Session, c *cli.Context) error {
 	defer archive.Close()
 	var response *skeinv1.ImportImageResponse
 	err = cluster.Repeat(c.Context, func(ctx context.Context) (err error) {
-		meter := &upload.Meter{Progress: output.NewProgress(io.Discard, false, s.Columns), Size: size}
-		if s.ErrTTY && !c.Bool("quiet") {
-			meter.Progress = output.NewProgress(s.Redraw, true, s.Columns)
-		}
-		response, err = sendArchive(ctx, cluster, archive, c.String("node"), meter)
+		bar := s.NewBar("sending")
+		defer bar.Clear()
+
+		response, err = sendArchive(ctx, cluster, io.TeeReader(archive, bar.Counter(size)), c.String("node"), bar)
 		if err != nil && !archive.Rewind() {
 			return client.Final(err)
 		}
@@ -95,21 +94,21 @@ func importImage(s *cmdutil.Session, c *cli.Context) error {
 	return nil
 }
 
-func sendArchive(ctx context.Context, cluster *client.Cluster, r io.Reader, node string, meter *upload.Meter) (*skeinv1.ImportImageResponse, error) {
+func sendArchive(ctx context.Context, cluster *client.Cluster, r io.Reader, node string, bar *output.Bar) (*skeinv1.ImportImageResponse, error) {
 	stream, err := cluster.ImportImage(ctx)
 	if err != nil {
 		return nil, err
 	}
 
-	err = sendChunks(r, node, stream.Send, meter)
-	meter.Progress.Done(meter.Subject(), "")
+	err = sendChunks(r, node, stream.Send)
+	bar.Describe(upload.Storing)
 	if err != nil && !errors.Is(err, io.EOF) { // after io.EOF, CloseAndReceive returns the server's error
 		return nil, err
 	}
 	return stream.CloseAndReceive()
 }
 
-func sendChunks(r io.Reader, node string, send func(*skeinv1.ImportImageRequest) error, meter *upload.Meter) error {
+func sendChunks(r io.Reader, node string, send func(*skeinv1.ImportImageRequest) error) error {
 	buffer := make([]byte, upload.ChunkSize)
 	for first := true; ; first = false {
 		n, err := io.ReadFull(r, buffer)
@@ -121,7 +120,6 @@ func sendChunks(r io.Reader, node string, send func(*skeinv1.ImportImageRequest)
 			if err := send(&skeinv1.ImportImageRequest{Chunk: buffer[:n], Node: node}); err != nil {
 				return err
 			}
-			meter.Add(n)
 		}
 		if eof {
 			return nil

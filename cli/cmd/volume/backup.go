@@ -168,11 +168,11 @@ func backupVolume(s *cmdutil.Session, c *cli.Context) error {
 		}
 		defer func() { _ = stream.Close() }() // the stream has ended or is no longer needed
 
-		bar := newBar(s, "saving")
+		bar := s.NewBar("saving")
 		defer bar.Clear()
 		next := func() (*skeinv1.SaveVolumeResponse, error) {
 			msg, err := stream.Receive()
-			if s.ErrTTY && msg.GetBytesRead() > 0 {
+			if msg.GetBytesRead() > 0 {
 				bar.Set(msg.GetBytesRead(), msg.GetBytesTotal())
 			}
 			return msg, err

@@ -53,10 +53,7 @@ func updateReplicas(ctx context.Context, s *cmdutil.Session, cluster *client.Clu
 		return err
 	}
 	defer func() { _ = stream.Close() }() // the stream has ended or is no longer needed
-	progress := output.NewProgress(io.Discard, false, s.Columns)
-	if s.ErrTTY {
-		progress = output.NewProgress(s.Redraw, true, s.Columns)
-	}
+	progress := s.NewProgress()
 	failed := 0
 	start := s.Now()
 	for {
@@ -70,7 +67,7 @@ func updateReplicas(ctx context.Context, s *cmdutil.Session, cluster *client.Clu
 		node := textutil.Sanitize(msg.GetNode())
 		if !msg.GetDone() {
 			read := bytesize.Progress(msg.GetBytesRead(), msg.GetBytesTotal(), s.Now().Sub(start))
-			progress.Update(node, "", "read "+read+"; sent "+bytesize.BinaryWithUnit(msg.GetBytesSent()))
+			progress.UpdateLive(node, "read "+read+"; sent "+bytesize.BinaryWithUnit(msg.GetBytesSent()))
 			continue
 		}
 		progress.Done(node, "")

@@ -66,18 +66,15 @@ func importVolume(s *cmdutil.Session, c *cli.Context) error {
 	if _, ok := spec.ClaimBytes(c.String("size")); !ok && c.IsSet("size") {
 		return clierr.Usage("for example, --size 10Gi or --size 500Mi", "invalid size %q", c.String("size"))
 	}
-	bar := output.NewBar(output.NewProgress(s.Redraw, true, s.Columns), "importing", s.Now)
+	bar := s.NewBar("importing")
 	stdin := upload.NewReplay(s.Stdin)
 	defer stdin.Close()
 	options := volumesource.Options{
-		Stdin: stdin, Stderr: s.Stderr, Sudo: c.Bool("sudo"), IgnoreLocks: c.Bool("ignore-locks"), Progress: func(int64, int64) {},
+		Stdin: stdin, Stderr: s.Stderr, Sudo: c.Bool("sudo"), IgnoreLocks: c.Bool("ignore-locks"), Progress: bar.Set,
 		Warn: func(text string) {
 			bar.Clear()
 			s.Warn([]string{text})
 		},
-	}
-	if s.ErrTTY && !c.Bool("quiet") {
-		options.Progress = bar.Set
 	}
 	if c.IsSet("strip-components") {
 		options.Strip = new(c.Int("strip-components"))

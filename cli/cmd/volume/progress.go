@@ -16,17 +16,11 @@ const progressInterval = 500 * time.Millisecond
 // A progressFunc requests the progress of a transfer. total is 0 if the progress is unknown.
 type progressFunc func(context.Context) (action string, done, total int64)
 
-func newBar(s *cmdutil.Session, action string) *output.Bar {
-	return output.NewBar(output.NewProgress(s.Redraw, true, s.Columns), action, s.Now)
-}
-
-// pollProgress shows a bar on a terminal until the result is called. Each action has its own rate.
+// pollProgress shows a bar until the result is called. Each action has its own rate.
 func pollProgress(ctx context.Context, s *cmdutil.Session, first string, poll progressFunc) (stop func()) {
 	ctx, cancel := context.WithCancel(ctx)
 	var polling sync.WaitGroup
-	if s.ErrTTY {
-		polling.Go(func() { drawProgress(ctx, s, first, poll) })
-	}
+	polling.Go(func() { drawProgress(ctx, s, first, poll) })
 
 	return func() {
 		cancel()
@@ -35,7 +29,7 @@ func pollProgress(ctx context.Context, s *cmdutil.Session, first string, poll pr
 }
 
 func drawProgress(ctx context.Context, s *cmdutil.Session, current string, poll progressFunc) {
-	bar := newBar(s, current)
+	bar := s.NewBar(current)
 	defer func() { bar.Clear() }()
 
 	for {
@@ -54,7 +48,7 @@ func drawProgress(ctx context.Context, s *cmdutil.Session, current string, poll 
 		if action != current {
 			bar.Clear()
 			current = action
-			bar = newBar(s, current)
+			bar = s.NewBar(current)
 		}
 		if done >= total {
 			bar.Describe(bytesize.BinaryWithUnit(done) + " read; storing and checking the data")

@@ -21,27 +21,14 @@ func totalSize(names []string) (total int64) {
 	return total
 }
 
-// An uploadCounter shows the number of bytes that are written to it.
-type uploadCounter struct {
-	bar         *output.Bar
-	done, total int64
-}
-
-func (c *uploadCounter) Write(b []byte) (int, error) {
-	c.done += int64(len(b))
-	c.bar.Set(c.done, c.total)
-	return len(b), nil
-}
-
-// showUpload replaces the archives by readers that show their progress on a terminal.
+// showUpload replaces the archives by readers that show their progress.
 func (r *restoreOp) showUpload(archives []io.Reader, total int64) (erase func()) {
-	counter := &uploadCounter{bar: newBar(r.session, "restoring "+r.claim), total: total}
-	if r.session.ErrTTY {
-		for i, archive := range archives {
-			archives[i] = io.TeeReader(archive, counter)
-		}
+	bar := r.session.NewBar("restoring " + r.claim)
+	counter := bar.Counter(total)
+	for i, archive := range archives {
+		archives[i] = io.TeeReader(archive, counter)
 	}
-	return counter.bar.Clear
+	return bar.Clear
 }
 
 // showDownload shows the progress of a node's downloads until the result is called.

@@ -34,6 +34,7 @@ type Session struct {
 	InTTY            bool
 	OutTTY           bool
 	ErrTTY           bool
+	Quiet            bool // the command has --quiet
 	Now              func() time.Time
 	App              *cli.App
 	Args             []string               // the command line
@@ -80,7 +81,10 @@ func (s *Session) Warn(warnings []string) {
 
 // Action adapts a command's implementation to a [cli.ActionFunc].
 func (s *Session) Action(run func(*Session, *cli.Context) error) cli.ActionFunc {
-	return func(c *cli.Context) error { return run(s, c) }
+	return func(c *cli.Context) error {
+		s.Quiet = c.Bool("quiet")
+		return run(s, c)
+	}
 }
 
 // Connect returns a client for the cluster selected by flags, environment variables or the current

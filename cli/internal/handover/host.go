@@ -86,25 +86,10 @@ func (h *Host) Printf(format string, args ...any) {
 	fmt.Fprintln(h.Session.Stderr, textutil.Sanitize(fmt.Sprintf(format, args...)))
 }
 
-// logInterval separates the lines of progress without a terminal.
-const logInterval = 5 * time.Second
-
 // progress returns a function that shows the progress of a copy, and one that erases it from a terminal.
 func (h *Host) progress(subject string) (set func(done, total int64), erase func()) {
-	s := h.Session
-	if s.ErrTTY {
-		bar := output.NewBar(output.NewProgress(s.Redraw, true, s.Columns), subject, s.Now)
-		return bar.Set, bar.Clear
-	}
-
-	started := s.Now()
-	logged := started
-	return func(done, total int64) {
-		if now := s.Now(); now.Sub(logged) >= logInterval {
-			logged = now
-			h.Printf("  %s: %s", subject, bytesize.Progress(done, total, now.Sub(started)))
-		}
-	}, func() {}
+	bar := h.Session.NewBar(subject)
+	return bar.Set, bar.Clear
 }
 
 // A meter reports the bytes that are written to it.

@@ -2,6 +2,7 @@ package output
 
 import (
 	"fmt"
+	"io"
 	"strings"
 	"sync"
 	"time"
@@ -14,7 +15,7 @@ const (
 	barInterval = 100 * time.Millisecond
 )
 
-// A Bar shows the progress of a transfer on a terminal.
+// A Bar shows the progress of a transfer. Without a terminal, it prints a line now and then.
 type Bar struct {
 	progress *Progress
 	subject  string
@@ -41,13 +42,32 @@ func (b *Bar) Set(done, total int64) {
 		return
 	}
 	b.drawn = now
-	b.progress.Update(b.subject, "", barText(done, total, now.Sub(b.started)))
+
+	format := bytesize.Progress
+	if b.progress.live {
+		format = barText
+	}
+	b.progress.UpdateLive(b.subject, format(done, total, now.Sub(b.started)))
+}
+
+// Counter returns a writer that calls Set with the number of bytes that were written to it.
+func (b *Bar) Counter(total int64) io.Writer { return &counter{bar: b, total: total} }
+
+type counter struct {
+	bar         *Bar
+	done, total int64
+}
+
+func (c *counter) Write(p []byte) (int, error) {
+	c.done += int64(len(p))
+	c.bar.Set(c.done, c.total)
+	return len(p), nil
 }
 
 // Describe shows a text instead of the bar, for a step whose progress is unknown.
-func (b *Bar) Describe(text string) { b.progress.Update(b.subject, "", text) }
+func (b *Bar) Describe(text string) { b.progress.UpdateLive(b.subject, text) }
 
-// Clear erases the bar.
+// Clear erases the bar. It must be called at the end.
 func (b *Bar) Clear() { b.progress.Done(b.subject, "") }
 
 // Reset erases the bar, and prepares it for another transfer.

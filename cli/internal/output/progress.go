@@ -26,12 +26,14 @@ type Progress struct {
 	pullLines map[string][]string // image pull lines per subject
 	pulls     map[string]bool     // pulls shown as in progress, by node and image
 	drawn     int                 // number of lines to erase
+	log       periodicLog         // used without a terminal
 }
 
 func NewProgress(w io.Writer, live bool, columns func() int) *Progress {
 	return &Progress{
 		w: w, live: live, columns: columns, summaries: map[string]string{}, last: map[string]string{},
 		pullLines: map[string][]string{}, pulls: map[string]bool{},
+		log: periodicLog{pending: map[string]string{}},
 	}
 }
 
@@ -44,6 +46,7 @@ func (p *Progress) Update(subject, line, summary string) {
 		if line == "" {
 			line = summary
 		}
+		p.log.cancel(subject)
 		p.print(subject, line)
 		return
 	}
@@ -58,11 +61,17 @@ func (p *Progress) Update(subject, line, summary string) {
 	p.draw()
 }
 
-// UpdateLive shows a summary that changes too often for a log. It does nothing without a terminal.
+// UpdateLive shows a summary that changes too often for a log. Without a terminal, only the latest
+// one is printed, once it is due. The caller must call Done.
 func (p *Progress) UpdateLive(subject, summary string) {
 	if p.live {
 		p.Update(subject, "", summary)
+		return
 	}
+
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.logLater(subject, subject+": "+summary)
 }
 
 // HasShown reports whether a line or a summary has been shown for subject.
@@ -77,6 +86,7 @@ func (p *Progress) Done(subject, last string) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.erase()
+	p.log.cancel(subject)
 	p.print(subject, last)
 	delete(p.summaries, subject)
 	delete(p.pullLines, subject)

@@ -36,28 +36,8 @@ func PrintWarnings(s *cmdutil.Session, response *skeinv1.ImportImageResponse) {
 	}
 }
 
-// Meter reports the progress of an upload.
-type Meter struct {
-	Progress *output.Progress
-	Size     int64 // total size, or 0 if unknown
-	sent     int64
-	reported int64
-}
-
-func (m *Meter) Subject() string { return "sending" }
-
-func (m *Meter) Add(n int) {
-	m.sent += int64(n)
-	if m.sent-m.reported < 1<<20 {
-		return
-	}
-	m.reported = m.sent
-	text := textutil.Megabytes(m.sent)
-	if m.Size > 0 {
-		text += " of " + textutil.Megabytes(m.Size)
-	}
-	m.Progress.Update(m.Subject(), "", text)
-}
+// Storing describes the step after the upload of an image.
+const Storing = "the node is checking and storing the image"
 
 // maxListing limits the size of the index files that are sent inline with an archive's entry list.
 const maxListing = 4 << 20
@@ -65,7 +45,9 @@ const maxListing = 4 << 20
 // PushArchive uploads the parts of an image archive that the cluster lacks, and prints the result
 // to out.
 func PushArchive(ctx context.Context, s *cmdutil.Session, dial func() (*client.Cluster, error), start *skeinv1.PushStart, archive io.ReadSeeker, out io.Writer) error {
-	entries, err := listEntries(archive)
+	reading := s.NewBar("reading the image")
+	entries, err := listEntries(archive, reading.Counter(0))
+	reading.Clear()
 	if err != nil {
 		return clierr.Failed(`create the archive with "docker save `+start.GetReference()+` -o FILE.tar", or use a tar archive of an OCI layout`, "read archive: %v", err)
 	}
@@ -114,10 +96,14 @@ func push(ctx context.Context, s *cmdutil.Session, cluster *client.Cluster, star
 		return nil, 0, err
 	}
 
-	sent, err := sendParts(s, archive, start.GetEntries(), needs.GetNeeds().GetEntries(), stream)
+	bar := s.NewBar("sending")
+	defer bar.Clear()
+	sent, err := sendParts(bar, archive, start.GetEntries(), needs.GetNeeds().GetEntries(), stream)
 	if err != nil && !errors.Is(err, io.EOF) { // after io.EOF, Receive returns the server's error
 		return nil, 0, err
 	}
+
+	bar.Describe(Storing)
 	last, err := stream.Receive()
 	return last, sent, err
 }
@@ -139,10 +125,14 @@ func ImageArchive(s *cmdutil.Session, c *cli.Context, ref string) (file *os.File
 		_ = file.Close()
 		_ = os.Remove(file.Name())
 	}
+
+	bar := s.NewBar("exporting the image")
+	defer bar.Clear()
+	counted := io.MultiWriter(file, bar.Counter(0))
 	if c.String("file") == "-" {
-		_, err = io.Copy(file, s.Stdin)
+		_, err = io.Copy(counted, s.Stdin)
 	} else {
-		err = save(c.Context, ref, file)
+		err = save(c.Context, ref, counted)
 	}
 	if err == nil {
 		_, err = file.Seek(0, io.SeekStart)
@@ -208,8 +198,8 @@ func walkArchive(archive io.ReadSeeker, visit func(i int, h *tar.Header, r io.Re
 }
 
 // listEntries returns the entries of an archive. Each file has its digest. Index files also have
-// their contents, because the server needs them to interpret the archive.
-func listEntries(archive io.ReadSeeker) ([]*skeinv1.PushEntry, error) {
+// their contents, because the server needs them to interpret the archive. progress receives all files.
+func listEntries(archive io.ReadSeeker, progress io.Writer) ([]*skeinv1.PushEntry, error) {
 	var out []*skeinv1.PushEntry
 	err := walkArchive(archive, func(_ int, h *tar.Header, r io.Reader) error {
 		e := &skeinv1.PushEntry{Name: h.Name}
@@ -229,7 +219,7 @@ func listEntries(archive io.ReadSeeker) ([]*skeinv1.PushEntry, error) {
 		if name := path.Clean(h.Name); (name == "index.json" || name == "manifest.json") && h.Size <= maxListing {
 			w = io.MultiWriter(sum, &data)
 		}
-		n, err := io.Copy(w, r)
+		n, err := io.Copy(w, io.TeeReader(r, progress))
 		e.Size = n
 		e.Digest = fmt.Sprintf("sha256:%x", sum.Sum(nil))
 		e.Data = data.Bytes()
@@ -239,16 +229,13 @@ func listEntries(archive io.ReadSeeker) ([]*skeinv1.PushEntry, error) {
 }
 
 // sendParts sends the needed files in archive order and returns the number of bytes sent.
-func sendParts(s *cmdutil.Session, archive io.ReadSeeker, entries []*skeinv1.PushEntry, needed []int32, stream skeinv1connect.ImageServicePushImageClientStream) (int64, error) {
-	m := &Meter{Progress: output.NewProgress(io.Discard, false, s.Columns)}
-	if s.ErrTTY {
-		m.Progress = output.NewProgress(s.Redraw, true, s.Columns)
-	}
+func sendParts(bar *output.Bar, archive io.ReadSeeker, entries []*skeinv1.PushEntry, needed []int32, stream skeinv1connect.ImageServicePushImageClientStream) (int64, error) {
+	var sent, total int64
 	want := map[int]bool{}
 	for _, i := range needed {
 		if int(i) < len(entries) {
 			want[int(i)] = true
-			m.Size += entries[i].GetSize()
+			total += entries[i].GetSize()
 		}
 	}
 	buffer := make([]byte, ChunkSize)
@@ -264,7 +251,8 @@ func sendParts(s *cmdutil.Session, archive io.ReadSeeker, entries []*skeinv1.Pus
 				if err := stream.Send(&skeinv1.PushImageRequest{Message: &skeinv1.PushImageRequest_Part{Part: part}}); err != nil {
 					return err
 				}
-				m.Add(n)
+				sent += int64(n)
+				bar.Set(sent, total)
 			}
 			if eof {
 				break
@@ -272,12 +260,11 @@ func sendParts(s *cmdutil.Session, archive io.ReadSeeker, entries []*skeinv1.Pus
 		}
 		return nil
 	})
-	m.Progress.Done(m.Subject(), "")
 	if err == nil {
 		err = stream.Send(&skeinv1.PushImageRequest{Message: &skeinv1.PushImageRequest_Complete{Complete: true}})
 	}
 	if err == nil {
 		err = stream.CloseSend()
 	}
-	return m.sent, err
+	return sent, err
 }

@@ -12,10 +12,7 @@ import (
 )
 
 // How often the progress of a copy is shown on a terminal, and in a log.
-const (
-	barInterval  = time.Second
-	lineInterval = 10 * time.Second
-)
+const pollInterval = time.Second
 
 // showProgress shows the progress of the copy until stop is called.
 func (p *Preview) showProgress(ctx context.Context) (stop func()) {
@@ -23,19 +20,11 @@ func (p *Preview) showProgress(ctx context.Context) (stop func()) {
 
 	var running sync.WaitGroup
 	running.Go(func() {
-		if p.ErrTTY {
-			bar := output.NewBar(output.NewProgress(p.Redraw, true, p.Columns), "copying", p.Now)
-			defer bar.Clear()
+		bar := p.NewBar("copying")
+		defer bar.Clear()
 
-			bar.Set(0, 0)
-			p.pollProgress(ctx, barInterval, bar.Set)
-			return
-		}
-
-		start := p.Now()
-		p.pollProgress(ctx, lineInterval, func(done, total int64) {
-			fmt.Fprintln(p.Stderr, "copying: "+bytesize.Progress(done, total, p.Now().Sub(start)))
-		})
+		bar.Set(0, 0)
+		p.pollProgress(ctx, bar.Set)
 	})
 
 	return func() {
@@ -45,13 +34,13 @@ func (p *Preview) showProgress(ctx context.Context) (stop func()) {
 }
 
 // pollProgress ignores errors, because the copy's own call reports those that matter.
-func (p *Preview) pollProgress(ctx context.Context, interval time.Duration, show func(done, total int64)) {
+func (p *Preview) pollProgress(ctx context.Context, show func(done, total int64)) {
 	request := &skeinv1.GetFillProgressRequest{Project: p.cluster.Namespace, Source: p.request.GetSource()}
 	for {
 		select {
 		case <-ctx.Done():
 			return
-		case <-time.After(interval):
+		case <-time.After(pollInterval):
 		}
 
 		resp, _ := p.cluster.GetFillProgress(ctx, request) // the fill reports its own errors

@@ -88,13 +88,9 @@ func (v *Setup) sendVolume(ctx context.Context, start *skeinv1.RestoreVolumeStar
 
 	about := volumearchive.About{Claim: v.Cluster.Namespace + "/" + start.GetClaim(), Moment: v.Now(), Size: spec.DefaultClaimSize}
 	return upload.Volume{Cluster: v.Cluster, Start: start}.FromFiles(ctx, about, func(_ context.Context, w *volumearchive.Writer) error {
-		bar := output.NewBar(output.NewProgress(v.Redraw, true, v.Columns), "copying to "+start.GetClaim(), v.Now)
+		bar := v.NewBar("copying to " + start.GetClaim())
 		defer bar.Clear()
-		progress := func(int64, int64) {}
-		if v.ErrTTY {
-			progress = bar.Set
-		}
-		return fill(&volumeArchive{Writer: w, local: volumesource.NewCopier(w, progress)})
+		return fill(&volumeArchive{Writer: w, local: volumesource.NewCopier(w, bar.Set)})
 	})
 }
 
