@@ -5,6 +5,7 @@ import (
 	"os"
 
 	"github.com/skein-dev/skein/cli"
+	_ "github.com/skein-dev/skein/cli/internal/minheap"
 	"github.com/skein-dev/skein/internal/docker/dockerengine"
 	"github.com/skein-dev/skein/internal/signals/interrupt"
 )
