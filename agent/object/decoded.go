@@ -1,57 +1,147 @@
 package object
 
 import (
-	"hash/maphash"
+	"errors"
+	"fmt"
+	"maps"
+	"reflect"
 	"sync"
-	"weak"
 
 	"github.com/skein-dev/skein/consensus/state"
 )
 
-// recent caches decoded rows. Several parts of an agent read each new version of a Pod at about the
-// same time, and a deep copy costs a tenth as much as parsing JSON. Rows are immutable and are
-// looked up by pointer, so no entry is ever stale. Entries are held weakly: the next garbage
-// collection frees them.
-var recent = decodeCache{seed: maphash.MakeSeed()}
+const (
+	// maxGeneration limits one generation of the cache, in bytes of JSON. A server with 100 Compose
+	// projects reads about half of that regularly.
+	maxGeneration = 8 << 20
+	// entryOverhead is the least that an entry counts, because a small row decodes into a large struct.
+	entryOverhead = 256
+)
 
-// A decodeCache is a direct-mapped cache: a new row evicts the row that hashes to the same slot.
+// recent caches decoded rows. Controllers and reports read the same rows again and again, and a deep
+// copy costs a tenth as much as parsing JSON. Rows are immutable and are looked up by pointer, so no
+// entry is ever stale.
+var recent decodeCache
+
+// A decodeCache keeps the rows that were used in its current or its previous generation.
 type decodeCache struct {
-	seed maphash.Seed
-
-	mu    sync.Mutex
-	slots [1024]weak.Pointer[decoded]
+	mu                sync.Mutex
+	current, previous map[*state.Row]*decoded
+	size              int // of current
 }
 
-// decoded holds the decoded object of a row. Callers only receive copies of it.
+// decoded holds the decoded object of a row.
 type decoded struct {
-	row  *state.Row
 	once sync.Once
-	obj  Object
+	obj  Object // must not be modified
 	err  error
 }
 
+// ExpireDecoded frees the decoded rows that have not been used since the previous call. Without
+// these calls, only their total size is limited.
+func ExpireDecoded() {
+	recent.mu.Lock()
+	defer recent.mu.Unlock()
+	recent.beginGeneration()
+}
+
+func (c *decodeCache) beginGeneration() {
+	c.previous = c.current
+	c.current = nil
+	c.size = 0
+}
+
 func (c *decodeCache) entry(row *state.Row) *decoded {
-	slot := &c.slots[maphash.Comparable(c.seed, row)%uint64(len(c.slots))]
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	d := slot.Value()
-	if d == nil || d.row != row {
-		d = &decoded{row: row}
-		*slot = weak.Make(d)
+
+	if d := c.current[row]; d != nil {
+		return d
 	}
+	d := c.previous[row]
+	if d == nil {
+		d = new(decoded)
+	}
+
+	if c.size >= maxGeneration {
+		c.beginGeneration()
+	}
+	if c.current == nil {
+		c.current = map[*state.Row]*decoded{}
+	}
+	c.current[row] = d
+	c.size += entryOverhead + len(row.Body)
 	return d
 }
 
-// decodeInto decodes row into obj, which must be an empty object of the row's kind.
-func decodeInto(k *Kind, row *state.Row, obj Object) error {
-	if k.DeepCopy == nil || k.Name == KindCustomResourceDefinition { // a decoded schema can take megabytes
-		return unmarshal(row, obj)
-	}
-	d := recent.entry(row)
+// get returns the decoded object of a row of kind k.
+func (d *decoded) get(k *Kind, row *state.Row) (Object, error) {
 	d.once.Do(func() {
 		d.obj = k.New()
 		d.err = unmarshal(row, d.obj)
 	})
-	k.DeepCopy(d.obj, obj)
-	return d.err
+	return d.obj, d.err
+}
+
+// isCached reports whether a row's object is kept. A decoded schema can take megabytes.
+func isCached(row *state.Row) bool {
+	return row.Key.Kind != KindCustomResourceDefinition && len(row.Body) <= maxGeneration/8
+}
+
+// decodeInto decodes row into obj, which must be an empty object of the row's kind.
+func decodeInto(k *Kind, row *state.Row, obj Object) error {
+	if !isCached(row) {
+		return unmarshal(row, obj)
+	}
+
+	shared, err := recent.entry(row).get(k, row)
+	k.DeepCopy(shared, obj)
+	return err
+}
+
+// Shared is like Decode, but saves the copy. The caller must not modify any part of the result.
+func Shared[T any](row *state.Row) (*T, error) {
+	obj, err := SharedAny(row)
+	if err != nil {
+		return nil, err
+	}
+
+	typed, ok := any(obj).(*T)
+	if !ok {
+		return nil, fmt.Errorf("cannot decode %s into %T", row.Key, typed)
+	}
+	return typed, nil
+}
+
+// SharedAny is like Shared, for a row of any kind.
+func SharedAny(row *state.Row) (Object, error) {
+	k, builtIn := KindsByName[row.Key.Kind]
+	if !builtIn || !isCached(row) {
+		return DecodeAny(row)
+	}
+	return recent.entry(row).get(k, row)
+}
+
+// CheckShared returns an error for each cached object that a caller has modified. It is for tests.
+func CheckShared() error {
+	entries := map[*state.Row]*decoded{}
+	recent.mu.Lock()
+	maps.Copy(entries, recent.previous)
+	maps.Copy(entries, recent.current)
+	recent.mu.Unlock()
+
+	var modified []error
+	for row, d := range entries {
+		k, builtIn := KindsByName[row.Key.Kind]
+		if !builtIn {
+			continue
+		}
+
+		shared, _ := d.get(k, row) // an error leaves the same part of both objects
+		original, _ := new(decoded).get(k, row)
+		if !reflect.DeepEqual(shared, original) {
+			modified = append(modified, fmt.Errorf("the shared object of %s was modified", row.Key))
+		}
+	}
+	return errors.Join(modified...)
 }

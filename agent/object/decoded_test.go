@@ -10,6 +10,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
+	"github.com/skein-dev/skein/agent/object/storage"
 	"github.com/skein-dev/skein/consensus/state"
 )
 
@@ -31,7 +32,6 @@ func decodedPod(t *testing.T, row *state.Row) *corev1.Pod {
 
 func TestDecodeParsesOnceAndReturnsCopies(t *testing.T) {
 	row := rowOnNode("n1")
-	defer runtime.KeepAlive(recent.entry(row))
 	first := decodedPod(t, row)
 	first.Labels["app"] = "changed"
 	first.Spec.Containers[0].Name = "changed"
@@ -45,22 +45,16 @@ func TestDecodeParsesOnceAndReturnsCopies(t *testing.T) {
 }
 
 func TestDecodeDistinguishesRowsWithSameKeyAndVersion(t *testing.T) {
-	var held []*decoded
-	for i := range 2 * len(recent.slots) { // more rows than slots, so that some rows share a slot
-		want := fmt.Sprint("n", i)
-		row := rowOnNode(want)
-		held = append(held, recent.entry(row))
-		if got := decodedPod(t, row).Spec.NodeName; got != want {
-			t.Fatalf("decoded nodeName = %s, want %s", got, want)
+	for _, want := range []string{"n1", "n2"} {
+		if got := decodedPod(t, rowOnNode(want)).Spec.NodeName; got != want {
+			t.Errorf("decoded nodeName = %s, want %s", got, want)
 		}
 	}
-	runtime.KeepAlive(held)
 }
 
 func TestDecodeRepeatsErrorForCorruptRow(t *testing.T) {
 	row := rowOnNode("n1")
 	row.Body = row.Body[:20]
-	defer runtime.KeepAlive(recent.entry(row))
 	for range 2 {
 		if _, err := Decode[corev1.Pod](row); err == nil || !strings.Contains(err.Error(), "decode Pod default/web") {
 			t.Errorf("got %v, want an error that names the row", err)
@@ -68,12 +62,79 @@ func TestDecodeRepeatsErrorForCorruptRow(t *testing.T) {
 	}
 }
 
-func TestDecodeDoesNotRetainRows(t *testing.T) {
-	row := rowOnNode("n1")
-	decodedPod(t, row)
-	weakRow := weak.Make(row)
+func TestUnusedRowsExpire(t *testing.T) {
+	used, unused := rowOnNode("n1"), rowOnNode("n2")
+	first := sharedPod(t, used)
+	decodedPod(t, unused)
+	weakRow := weak.Make(unused)
+
+	ExpireDecoded()
+	sharedPod(t, used)
+	ExpireDecoded()
 	runtime.GC()
+
 	if weakRow.Value() != nil {
-		t.Error("the row is still in memory")
+		t.Error("the unused row is still in memory")
+	}
+	if sharedPod(t, used) != first {
+		t.Error("the used row was parsed again")
+	}
+}
+
+func TestCacheSizeIsLimited(t *testing.T) {
+	var cache decodeCache
+	body := make([]byte, maxGeneration/10)
+	for range 100 {
+		cache.entry(&state.Row{Body: body})
+	}
+
+	if kept := len(cache.current) + len(cache.previous); kept > 20 {
+		t.Errorf("the cache has %d rows of a tenth of a generation each, want at most 20", kept)
+	}
+}
+
+func TestDecodeCopiesKindsWithoutGeneratedCode(t *testing.T) {
+	row := &state.Row{
+		Key:  state.Key{Kind: KindVolumeState, Name: "pv"},
+		Body: []byte(`{"metadata":{"name":"pv"},"group":["pv"],"replicas":[{"node":"n1"}]}`),
+	}
+	first, err := Decode[storage.VolumeState](row)
+	if err != nil {
+		t.Fatal(err)
+	}
+	first.Group[0] = "changed"
+	first.Replicas[0].Node = "changed"
+
+	second, err := Decode[storage.VolumeState](row)
+	if err != nil || second.Group[0] != "pv" || second.Replicas[0].Node != "n1" {
+		t.Errorf("second Decode = %+v, %v, want an unmodified copy", second, err)
+	}
+}
+
+func sharedPod(t *testing.T, row *state.Row) *corev1.Pod {
+	t.Helper()
+	pod, err := Shared[corev1.Pod](row)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return pod
+}
+
+func TestSharedRejectsAnotherKind(t *testing.T) {
+	if node, err := Shared[corev1.Node](rowOnNode("n1")); err == nil {
+		t.Errorf("got the Node %v from the row of a Pod", node)
+	}
+}
+
+func TestCheckSharedFindsModification(t *testing.T) {
+	pod := sharedPod(t, rowOnNode("n1"))
+	pod.Labels["app"] = "changed"
+	if err := CheckShared(); err == nil {
+		t.Error("CheckShared found no modification")
+	}
+
+	pod.Labels["app"] = "web"
+	if err := CheckShared(); err != nil {
+		t.Error(err)
 	}
 }

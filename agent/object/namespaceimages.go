@@ -18,13 +18,14 @@ func NamespaceImage(namespace, ref string) string { return imagename.InNamespace
 func SplitImage(ref string) (namespace, name string) { return imagename.Split(ref) }
 
 // ImageFromDocker returns the image with a digest that a namespace has taken over from Docker, or nil.
-// Such an image hides no tag, so only the Pods that are pinned to its digest get it.
+// Such an image hides no tag, so only the Pods that are pinned to its digest get it. The caller must not
+// modify the result.
 func ImageFromDocker(store *state.Store, namespace, digest string) *Image {
 	if digest == "" {
 		return nil
 	}
 	for _, row := range store.List(KindImage, "", kind.IndexDigest+digest) {
-		img, err := Decode[Image](row)
+		img, err := Shared[Image](row)
 		if err != nil {
 			continue
 		}

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"encoding/json"
 	"errors"
+	"reflect"
 
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/types"
@@ -21,9 +22,18 @@ type Getter interface {
 // VolumeStateOf returns the state of a PersistentVolume, which the caller may modify. The state is
 // empty if the leader has recorded nothing. It is never nil, even on error.
 func VolumeStateOf(store Getter, v *corev1.PersistentVolume) (*storage.VolumeState, error) {
+	return readVolumeState(store, v, Decode)
+}
+
+// SharedVolumeState is like VolumeStateOf, but the caller must not modify the result.
+func SharedVolumeState(store Getter, v *corev1.PersistentVolume) (*storage.VolumeState, error) {
+	return readVolumeState(store, v, Shared)
+}
+
+func readVolumeState(store Getter, v *corev1.PersistentVolume, decode func(*state.Row) (*storage.VolumeState, error)) (*storage.VolumeState, error) {
 	out := storage.NewVolumeState(v)
 	if row, ok := store.Get(state.Key{Kind: KindVolumeState, Name: v.Name}); ok {
-		stored, err := Decode[storage.VolumeState](row)
+		stored, err := decode(row)
 		if err != nil {
 			return out, err
 		}
@@ -48,7 +58,7 @@ func PutVolumeState(store Getter, v *corev1.PersistentVolume, s *storage.VolumeS
 // VolumeGroup returns the PersistentVolumes of v's consistency group, v included, sorted by name.
 // It omits members that were deleted or are on another node.
 func VolumeGroup(store Getter, v *corev1.PersistentVolume) ([]*corev1.PersistentVolume, error) {
-	s, err := VolumeStateOf(store, v)
+	s, err := SharedVolumeState(store, v)
 	if err != nil || len(s.Group) == 0 {
 		return []*corev1.PersistentVolume{v}, err
 	}
@@ -115,10 +125,14 @@ func putChanged(store Getter, objects ...Object) ([]*logv1.Op, error) {
 	var ops []*logv1.Op
 	for _, obj := range objects {
 		if row, ok := store.Get(KeyOf(obj)); ok {
-			stored, err := DecodeAny(row)
+			stored, err := SharedAny(row)
 			if err != nil {
 				return nil, err
 			}
+			if reflect.DeepEqual(stored, obj) {
+				continue // the usual case, and faster than encoding
+			}
+
 			before, err1 := json.Marshal(stored)
 			after, err2 := json.Marshal(obj)
 			if err := errors.Join(err1, err2); err != nil {

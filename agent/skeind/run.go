@@ -1,6 +1,7 @@
 package main
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -24,6 +25,7 @@ import (
 	"github.com/skein-dev/skein/agent/cluster/bootstrap"
 	"github.com/skein-dev/skein/agent/lab"
 	"github.com/skein-dev/skein/agent/node/imagegc"
+	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/networking"
 	"github.com/skein-dev/skein/agent/skeind/payload"
 	"github.com/skein-dev/skein/internal/storage/atomicfile"
@@ -249,8 +251,21 @@ func agentCommand() *cli.Command {
 			cfg.PauseProgram = programs.Shim
 			cfg.Demo = programs.Demo
 			debug.SetGCPercent(gcPercent)
+			go expireDecoded(c.Context)
 			return agent.Run(c.Context, cfg)
 		},
+	}
+}
+
+// expireDecoded frees the decoded objects that the process has not read for a minute or two.
+func expireDecoded(ctx context.Context) {
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case <-time.After(time.Minute):
+			object.ExpireDecoded()
+		}
 	}
 }
 

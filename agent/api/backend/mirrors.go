@@ -88,7 +88,7 @@ func DescribeMirror(store *state.Store, v *corev1.PersistentVolume, reports Mirr
 		out.DeviceBytes = size
 	}
 
-	recorded, err := object.VolumeStateOf(store, v)
+	recorded, err := object.SharedVolumeState(store, v)
 	if err != nil || recorded.Mirror == nil {
 		return out // the leader has not chosen the nodes yet
 	}
@@ -198,7 +198,7 @@ func desiredCopies(store *state.Store, v *corev1.PersistentVolume, members int) 
 	if !exists {
 		return members
 	}
-	claim, err := object.Decode[corev1.PersistentVolumeClaim](row)
+	claim, err := object.Shared[corev1.PersistentVolumeClaim](row)
 	if err != nil || claim.Spec.VolumeName != v.Name {
 		return members
 	}
@@ -232,7 +232,7 @@ func (m *Mirror) shortage(store *state.Store, size int64) string {
 		}
 	}
 	for _, row := range store.List(object.KindNode, "", "") {
-		node, err := object.Decode[corev1.Node](row)
+		node, err := object.Shared[corev1.Node](row)
 		member := slices.ContainsFunc(m.Copies, func(c *skeinv1.MirrorCopyInfo) bool { return c.Node == row.Key.Name })
 		if err != nil || member || node.Spec.Unschedulable || core.NodeStatus(node) != "Ready" {
 			continue
@@ -252,7 +252,7 @@ func UnreadyStatus(store *state.Store, name string) string {
 	if !ok {
 		return NodeRemoved
 	}
-	node, err := object.Decode[corev1.Node](row)
+	node, err := object.Shared[corev1.Node](row)
 	if err != nil {
 		return NodeRemoved
 	}

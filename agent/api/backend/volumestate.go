@@ -11,10 +11,10 @@ import (
 	"github.com/skein-dev/skein/consensus/state"
 )
 
-// VolumeState returns the state of a PersistentVolume for use in messages. If the state cannot be
-// decoded, the result is partial; "volume ls" and "status" report the error.
+// VolumeState returns the state of a PersistentVolume for use in messages. The caller must not modify
+// it. If the state cannot be decoded, the result is partial; "volume ls" and "status" report the error.
 func (s *Server) VolumeState(v *corev1.PersistentVolume) *storage.VolumeState {
-	recorded, _ := object.VolumeStateOf(s.Cfg.Consensus.Store(), v)
+	recorded, _ := object.SharedVolumeState(s.Cfg.Consensus.Store(), v)
 	return recorded
 }
 
@@ -24,7 +24,7 @@ func (s *Server) VolumeOf(namespace, claim string) *corev1.PersistentVolume {
 	if !ok {
 		return nil
 	}
-	c, err := object.Decode[corev1.PersistentVolumeClaim](row)
+	c, err := object.Shared[corev1.PersistentVolumeClaim](row)
 	if err != nil || c.Spec.VolumeName == "" {
 		return nil
 	}

@@ -155,7 +155,7 @@ func (dg *Diagnoser) unsavedData(namespace string, data *release.Data) (names []
 	var workloads []object.Object
 	for _, kind := range observe.WorkloadKinds {
 		for _, row := range store.List(kind, namespace, object.LabelIndex(release.LabelProject, namespace)) {
-			if workload, err := object.DecodeAny(row); err == nil { // summarize reports the error
+			if workload, err := object.SharedAny(row); err == nil { // summarize reports the error
 				workloads = append(workloads, workload)
 			}
 		}

@@ -9,7 +9,7 @@ import (
 // apiServiceProblems reports the aggregated APIs that are down.
 func (dg *Diagnoser) apiServiceProblems() (out []Problem) {
 	for _, row := range dg.Cfg.Consensus.Store().List(object.KindAPIService, "", "") {
-		api, err := object.Decode[apiregistration.APIService](row)
+		api, err := object.Shared[apiregistration.APIService](row)
 		if err != nil || apiregistration.Outage(api) == "" {
 			continue
 		}

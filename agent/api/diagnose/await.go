@@ -212,7 +212,7 @@ func (dg *Diagnoser) progressOf(kind object.Kind, ref *skeinv1.ObjectRef, req *s
 	if req.GetGone() {
 		ok = ok && (req.GetUid() == "" || row.UID == req.GetUid())
 		if ok {
-			obj, err := object.DecodeAny(row)
+			obj, err := object.SharedAny(row)
 			if err != nil {
 				return Progress{}, err
 			}
@@ -227,7 +227,7 @@ func (dg *Diagnoser) progressOf(kind object.Kind, ref *skeinv1.ObjectRef, req *s
 	}
 	switch kind.Name {
 	case object.KindDeployment:
-		d, err := object.Decode[appsv1.Deployment](row)
+		d, err := object.Shared[appsv1.Deployment](row)
 		if err != nil {
 			return Progress{}, err
 		}
@@ -238,13 +238,13 @@ func (dg *Diagnoser) progressOf(kind object.Kind, ref *skeinv1.ObjectRef, req *s
 		err = dg.failIfHeld(&s, d)
 		return s, err
 	case object.KindService:
-		svc, err := object.Decode[corev1.Service](row)
+		svc, err := object.Shared[corev1.Service](row)
 		if err != nil {
 			return Progress{}, err
 		}
 		return dg.serviceProgress(svc)
 	case object.KindPersistentVolumeClaim:
-		claim, err := object.Decode[corev1.PersistentVolumeClaim](row)
+		claim, err := object.Shared[corev1.PersistentVolumeClaim](row)
 		if err != nil {
 			return Progress{}, err
 		}
@@ -259,7 +259,7 @@ func (dg *Diagnoser) progressByKind(kind *object.Kind, row *state.Row, scaled bo
 	if kind.Progress == nil {
 		return Progress{Done: true}, nil
 	}
-	obj, err := object.DecodeAny(row)
+	obj, err := object.SharedAny(row)
 	if err != nil {
 		return Progress{}, err
 	}
@@ -353,7 +353,7 @@ func (dg *Diagnoser) podNamed(kind object.Kind, ref *skeinv1.ObjectRef) *corev1.
 	if kind.Name != object.KindPod || !ok {
 		return nil
 	}
-	pod, err := object.Decode[corev1.Pod](row)
+	pod, err := object.Shared[corev1.Pod](row)
 	if err != nil {
 		return nil // "skein get" reports the decoding error
 	}

@@ -18,7 +18,7 @@ func (dg *Diagnoser) restartProgress(kind object.Kind, ref *skeinv1.ObjectRef, r
 	if !exists {
 		return dg.progressOf(kind, ref, req)
 	}
-	workload, err := object.DecodeAny(row)
+	workload, err := object.SharedAny(row)
 	if err != nil {
 		return Progress{}, err
 	}

@@ -17,7 +17,7 @@ import (
 // incomplete or is overdue, or whose stored backups are damaged. It adds notes about the others too.
 func (dg *Diagnoser) addBackupScheduleProblems(ctx context.Context, o *Overview) error {
 	for _, row := range dg.Cfg.Consensus.Store().List(cluster.KindBackupSchedule, "", "") {
-		b, err := object.Decode[cluster.BackupSchedule](row)
+		b, err := object.Shared[cluster.BackupSchedule](row)
 		if err != nil {
 			return err
 		}

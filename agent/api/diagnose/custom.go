@@ -149,7 +149,7 @@ func since(e *kind.Explanation, at time.Time) string {
 // warningsAbout returns the newest warnings about an object.
 func (f *facts) warningsAbout(subject *state.Row) (events []*corev1.Event) {
 	for _, row := range f.Store.EventsAbout(subject.Key.Namespace, subject.UID) {
-		if event, err := object.Decode[corev1.Event](row); !f.failed(err) && event.Type == corev1.EventTypeWarning {
+		if event, err := object.Shared[corev1.Event](row); !f.failed(err) && event.Type == corev1.EventTypeWarning {
 			events = append(events, event)
 		}
 	}

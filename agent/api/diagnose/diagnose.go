@@ -1,7 +1,7 @@
 // Package diagnose reports the health of the cluster and explains the state of its objects. It
 // implements "skein status", "doctor" and "explain", and the wait that follows a change.
 //
-// The package never modifies the cluster, and does not depend on any RPC handler. Callers must
+// The package never modifies the cluster or an object (see [object.Shared]), and does not depend on any RPC handler. Callers must
 // authorize a request first. Details that only administrators may see are included if the caller in
 // the context is an administrator (see [backend.WithCaller]).
 package diagnose

@@ -28,7 +28,7 @@ func (dg *Diagnoser) addDirectories(ctx context.Context, o *Overview) error {
 		if len(o.Namespaces) > 0 && !selected {
 			continue
 		}
-		s, err := object.Decode[directory.State](row)
+		s, err := object.Shared[directory.State](row)
 		if err != nil {
 			return err
 		}

@@ -142,7 +142,7 @@ func (dg *Diagnoser) scalableWorkload(pods []*corev1.Pod) (name string, replicas
 	if !exists {
 		return "", 0
 	}
-	workload, _ := object.DecodeAny(row) // the advice then has no commands
+	workload, _ := object.SharedAny(row) // the advice then has no commands
 
 	var desired *int32
 	switch w := workload.(type) {
@@ -208,7 +208,7 @@ func (dg *Diagnoser) usersForVolume(node, id string, bytes int64) []diskUser {
 	if !exists {
 		return nil
 	}
-	pv, err := object.Decode[corev1.PersistentVolume](row)
+	pv, err := object.Shared[corev1.PersistentVolume](row)
 	if err != nil || pv.Spec.ClaimRef == nil {
 		return nil // addMirrors reports an error
 	}

@@ -60,7 +60,7 @@ func (dg *Diagnoser) inspectTargets() (nodes []string, pods map[string]string, o
 	pods = map[string]string{}
 	store := dg.Cfg.Consensus.Store()
 	for _, row := range store.List(object.KindNode, "", "") {
-		n, err := object.Decode[corev1.Node](row)
+		n, err := object.Shared[corev1.Node](row)
 		if err != nil {
 			return nil, nil, nil, err
 		}
@@ -78,14 +78,14 @@ func (dg *Diagnoser) inspectTargets() (nodes []string, pods map[string]string, o
 	}
 	var policies []*networkingv1.NetworkPolicy
 	for _, row := range store.List(object.KindNetworkPolicy, "", "") {
-		policy, err := object.Decode[networkingv1.NetworkPolicy](row)
+		policy, err := object.Shared[networkingv1.NetworkPolicy](row)
 		if err != nil {
 			return nil, nil, nil, err
 		}
 		policies = append(policies, policy)
 	}
 	for _, row := range store.List(object.KindPod, "", "") {
-		p, err := object.Decode[corev1.Pod](row)
+		p, err := object.Shared[corev1.Pod](row)
 		if err != nil {
 			return nil, nil, nil, err
 		}

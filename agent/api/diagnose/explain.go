@@ -35,7 +35,7 @@ func (dg *Diagnoser) ExplainObject(ctx context.Context, ref *skeinv1.ObjectRef) 
 		return nil, err
 	}
 	if obj == nil {
-		if obj, err = object.DecodeAny(row); err != nil {
+		if obj, err = object.SharedAny(row); err != nil {
 			return nil, err
 		}
 	}
@@ -75,7 +75,7 @@ func (dg *Diagnoser) replacementOf(ref *skeinv1.ObjectRef) *corev1.Pod {
 		if !object.MayHave(row, object.ReplacesHint(ref.GetName())) {
 			continue
 		}
-		pod, err := object.Decode[corev1.Pod](row)
+		pod, err := object.Shared[corev1.Pod](row)
 		if err != nil {
 			continue // "skein get pods" reports the decoding error
 		}

@@ -24,7 +24,7 @@ func (dg *Diagnoser) controllerFailure(uid string) string {
 	var last *corev1.Event
 	store := dg.Cfg.Consensus.Store()
 	for _, row := range store.List(object.KindEvent, "", object.AboutIndex(uid)) {
-		e, err := object.Decode[corev1.Event](row)
+		e, err := object.Shared[corev1.Event](row)
 		if err != nil || e.Reason != core.ReasonReconcileFailed && e.Reason != core.ReasonReconcileRecovered {
 			continue
 		}
@@ -64,7 +64,7 @@ func (dg *Diagnoser) refusal(obj object.Object) string {
 	}
 	var last *corev1.Event
 	for _, row := range dg.Store.EventsAbout(obj.GetNamespace(), string(obj.GetUID())) {
-		if e, err := object.Decode[corev1.Event](row); err == nil && e.Reason == "FailedCreate" && (last == nil || core.CompareEvents(last, e) < 0) {
+		if e, err := object.Shared[corev1.Event](row); err == nil && e.Reason == "FailedCreate" && (last == nil || core.CompareEvents(last, e) < 0) {
 			last = e
 		}
 	}

@@ -68,7 +68,7 @@ func (f *facts) Pods(obj object.Object) []*corev1.Pod {
 
 func (f *facts) Owned(owner object.Object, kind string) (out []object.Object) {
 	for _, row := range f.Cfg.Consensus.Store().List(kind, owner.GetNamespace(), object.OwnerIndex(string(owner.GetUID()))) {
-		if obj, err := object.DecodeAny(row); !f.failed(err) {
+		if obj, err := object.SharedAny(row); !f.failed(err) {
 			out = append(out, obj)
 		}
 	}
@@ -88,7 +88,7 @@ func (f *facts) usersOf(claim *corev1.PersistentVolumeClaim) []*corev1.Pod {
 
 func (f *facts) All(kind string) (out []object.Object) {
 	for _, row := range f.Cfg.Consensus.Store().List(kind, "", "") {
-		if obj, err := object.DecodeAny(row); !f.failed(err) {
+		if obj, err := object.SharedAny(row); !f.failed(err) {
 			out = append(out, obj)
 		}
 	}
@@ -104,7 +104,7 @@ func (f *facts) Owner(child object.Object) object.Object {
 	if !ok {
 		return nil
 	}
-	obj, err := object.DecodeAny(row)
+	obj, err := object.SharedAny(row)
 	if f.failed(err) {
 		return nil
 	}
@@ -114,7 +114,7 @@ func (f *facts) Owner(child object.Object) object.Object {
 func (f *facts) Scaler(obj object.Object) object.Object {
 	var first *autoscalingv2.HorizontalPodAutoscaler
 	for _, row := range f.Cfg.Consensus.Store().List(object.KindHorizontalPodAutoscaler, obj.GetNamespace(), object.ScalesIndex(object.KindOf(obj).Name, obj.GetName())) {
-		a, err := object.Decode[autoscalingv2.HorizontalPodAutoscaler](row)
+		a, err := object.Shared[autoscalingv2.HorizontalPodAutoscaler](row)
 		if f.failed(err) {
 			continue
 		}
@@ -131,7 +131,7 @@ func (f *facts) Scaler(obj object.Object) object.Object {
 func (f *facts) LastEvent(obj object.Object, reason string) string {
 	var found *corev1.Event
 	for _, row := range f.Store.EventsAbout(obj.GetNamespace(), string(obj.GetUID())) {
-		ev, err := object.Decode[corev1.Event](row)
+		ev, err := object.Shared[corev1.Event](row)
 		if err == nil && ev.Reason == reason && (found == nil || core.CompareEvents(found, ev) < 0) {
 			found = ev
 		}

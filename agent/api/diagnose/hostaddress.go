@@ -34,7 +34,7 @@ func (dg *Diagnoser) closedPort(p *corev1.Pod) (reason string, owner *corev1.Nod
 // nodesWith returns the nodes that have an address.
 func (dg *Diagnoser) nodesWith(addr netip.Addr) (nodes []*corev1.Node) {
 	for _, row := range dg.Cfg.Consensus.Store().List(object.KindNode, "", "") {
-		if n, err := object.Decode[corev1.Node](row); err == nil && slices.Contains(networking.OwnAddresses(n), addr) {
+		if n, err := object.Shared[corev1.Node](row); err == nil && slices.Contains(networking.OwnAddresses(n), addr) {
 			nodes = append(nodes, n)
 		}
 	}
@@ -44,7 +44,7 @@ func (dg *Diagnoser) nodesWith(addr netip.Addr) (nodes []*corev1.Node) {
 // opens reports whether a Pod on a node binds the port.
 func (dg *Diagnoser) opens(node string, port netip.AddrPort) bool {
 	for _, row := range dg.Cfg.Consensus.Store().List(object.KindPod, "", object.NodeIndex(node)) {
-		p, err := object.Decode[corev1.Pod](row)
+		p, err := object.Shared[corev1.Pod](row)
 		if err == nil && p.DeletionTimestamp == nil && !core.PodFinished(p) && slices.Contains(podspec.BoundPorts(&p.Spec), port) {
 			return true
 		}

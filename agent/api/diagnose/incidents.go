@@ -162,7 +162,7 @@ func (f *nodeFailure) includes(at time.Time) bool { return f.since.Sub(at) <= de
 // addReplacements adds the Pods that have replaced those of the failed nodes.
 func (dg *Diagnoser) addReplacements(failures map[string]*nodeFailure) error {
 	for _, row := range dg.Cfg.Consensus.Store().List(object.KindPod, "", "") {
-		pod, err := object.Decode[corev1.Pod](row)
+		pod, err := object.Shared[corev1.Pod](row)
 		if err != nil {
 			return err
 		}

@@ -23,7 +23,7 @@ func (dg *Diagnoser) addKills(ctx context.Context, o *Overview) error {
 			continue
 		}
 
-		event, err := object.Decode[corev1.Event](row)
+		event, err := object.Shared[corev1.Event](row)
 		if err != nil {
 			return err
 		}

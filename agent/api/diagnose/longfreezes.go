@@ -42,7 +42,7 @@ func (dg *Diagnoser) convertibleClaim(node, id string) *corev1.PersistentVolumeC
 	if !exists {
 		return nil
 	}
-	volume, err := object.Decode[corev1.PersistentVolume](row)
+	volume, err := object.Shared[corev1.PersistentVolume](row)
 	if err != nil || volume.Spec.ClaimRef == nil || storage.VolumeNode(volume) != node || storage.OwnershipOf(volume).Mirrored {
 		return nil // addMirrors reports an error
 	}
@@ -51,7 +51,7 @@ func (dg *Diagnoser) convertibleClaim(node, id string) *corev1.PersistentVolumeC
 	if !exists {
 		return nil
 	}
-	claim, err := object.Decode[corev1.PersistentVolumeClaim](row)
+	claim, err := object.Shared[corev1.PersistentVolumeClaim](row)
 	if err != nil || claim.Spec.VolumeName != volume.Name || core.IsEphemeralClaim(claim) {
 		return nil
 	}

@@ -44,10 +44,13 @@ func (dg *Diagnoser) mirrored(v *corev1.PersistentVolume) *mirroredVolume {
 		return nil // it has just been converted
 	}
 	dg.readRoom(out)
-	pods, _ := dg.Pods(v.Spec.ClaimRef.Namespace, "", nil) // "skein get pods" reports a decoding error
-	out.pods = slices.DeleteFunc(pods, func(p *corev1.Pod) bool {
-		return core.PodFinished(p) || !slices.Contains(core.Claims(p), v.Spec.ClaimRef.Name)
-	})
+
+	for _, row := range dg.Cfg.Consensus.Store().List(object.KindPod, v.Spec.ClaimRef.Namespace, "") {
+		pod, err := object.Shared[corev1.Pod](row) // "skein get pods" reports a decoding error
+		if err == nil && !core.PodFinished(pod) && slices.Contains(core.Claims(pod), v.Spec.ClaimRef.Name) {
+			out.pods = append(out.pods, pod)
+		}
+	}
 	return out
 }
 
@@ -61,7 +64,7 @@ func (dg *Diagnoser) addMirrors(ctx context.Context, o *Overview) error {
 	var all []*mirroredVolume
 	var deleted []*backend.Mirror
 	for _, row := range dg.Cfg.Consensus.Store().List(object.KindPersistentVolume, "", "") {
-		pv, err := object.Decode[corev1.PersistentVolume](row)
+		pv, err := object.Shared[corev1.PersistentVolume](row)
 		if err != nil {
 			return err
 		}

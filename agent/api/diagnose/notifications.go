@@ -16,7 +16,7 @@ import (
 func (dg *Diagnoser) addNotificationProblems(ctx context.Context, o *Overview) error {
 	store := dg.Cfg.Consensus.Store()
 	for _, row := range store.List(cluster.KindNotificationTarget, "", "") {
-		t, err := object.Decode[cluster.NotificationTarget](row)
+		t, err := object.Shared[cluster.NotificationTarget](row)
 		if err != nil {
 			return err
 		}
@@ -35,7 +35,7 @@ func (dg *Diagnoser) addNotificationProblems(ctx context.Context, o *Overview) e
 	}
 	active := 0
 	for _, row := range store.List(cluster.KindNotificationSilence, "", "") {
-		s, err := object.Decode[cluster.NotificationSilence](row)
+		s, err := object.Shared[cluster.NotificationSilence](row)
 		if err != nil {
 			return err
 		}

@@ -19,7 +19,7 @@ func (dg *Diagnoser) addProjectCopies(o *Overview) error {
 			continue
 		}
 
-		record, err := object.Decode[cluster.ProjectCopy](row)
+		record, err := object.Shared[cluster.ProjectCopy](row)
 		if err != nil {
 			return err
 		}

@@ -32,7 +32,7 @@ func (dg *Diagnoser) addProjectNetworks(o *Overview) error {
 			continue
 		}
 
-		p, err := object.Decode[projectnetwork.ProjectNetwork](row)
+		p, err := object.Shared[projectnetwork.ProjectNetwork](row)
 		if err != nil {
 			return err
 		}
@@ -112,7 +112,7 @@ func (dg *Diagnoser) explainRefusals(e *kind.Explanation, obj object.Object) {
 	}
 
 	for _, row := range dg.Cfg.Consensus.Store().List(object.KindProjectNetwork, "", "") {
-		p, err := object.Decode[projectnetwork.ProjectNetwork](row)
+		p, err := object.Shared[projectnetwork.ProjectNetwork](row)
 		if err != nil {
 			continue // "status" reports the errors
 		}
@@ -139,7 +139,7 @@ func refusalFinding(namespace string, c projectnetworks.Client) kind.Finding {
 // addDegradedPorts reports what the nodes say about their published ports.
 func (dg *Diagnoser) addDegradedPorts(o *Overview) error {
 	for _, row := range dg.Cfg.Consensus.Store().List(object.KindNode, "", "") {
-		node, err := object.Decode[corev1.Node](row)
+		node, err := object.Shared[corev1.Node](row)
 		if err != nil {
 			return err
 		}

@@ -22,7 +22,7 @@ func (dg *Diagnoser) Related(kind object.Kind, row *state.Row) printer.Related {
 		out.Pods = store.List(object.KindPod, "", object.NodeIndex(row.Key.Name))
 	case object.KindService:
 		out.Slices = store.List(object.KindEndpointSlice, row.Key.Namespace, object.LabelIndex(object.LabelServiceName, row.Key.Name))
-		if svc, err := object.Decode[corev1.Service](row); err == nil { // Describe reports the error
+		if svc, err := object.Shared[corev1.Service](row); err == nil { // Describe reports the error
 			out.Warnings, _, _ = dg.newPodSources().forWarnings().selectorProblems(svc)
 			if warning, err := dg.endpointProblem(svc); err == nil && warning != "" {
 				out.Warnings = append(out.Warnings, warning)
@@ -40,7 +40,7 @@ func (dg *Diagnoser) Related(kind object.Kind, row *state.Row) printer.Related {
 		out.Copies = dg.replicaLines(row)
 	case object.KindPersistentVolumeClaim:
 		out.Copies = dg.replicaLines(row)
-		if claim, err := object.Decode[corev1.PersistentVolumeClaim](row); err == nil { // Describe reports the error
+		if claim, err := object.Shared[corev1.PersistentVolumeClaim](row); err == nil { // Describe reports the error
 			for _, pod := range (&facts{Diagnoser: dg}).usersOf(claim) {
 				out.Users = append(out.Users, "pod/"+pod.Name)
 			}

@@ -89,7 +89,7 @@ func (dg *Diagnoser) addReleases(ctx context.Context, o *Overview, histories []*
 	store := dg.Cfg.Consensus.Store()
 	o.projects = map[string]*release.History{}
 	for _, row := range histories {
-		h, err := object.Decode[release.History](row)
+		h, err := object.Shared[release.History](row)
 		if err != nil {
 			return err
 		}

@@ -55,7 +55,7 @@ func heldWith(claim object.Object, claims []*state.Row) (others []string, isFirs
 		if row.Key.Namespace != claim.GetNamespace() || row.Key.Name == claim.GetName() {
 			continue
 		}
-		other, err := object.DecodeAny(row)
+		other, err := object.SharedAny(row)
 		if err != nil || other.GetAnnotations()[backup.AnnotationRestoring] != id {
 			continue // summarize reports an error
 		}

@@ -71,7 +71,7 @@ func (dg *Diagnoser) queryRoutersIf(ctx context.Context, req *skeinv1.RouterStat
 		set.trusted = settings.Spec.TrustedProxies
 	}
 	for _, row := range dg.Cfg.Consensus.Store().List(object.KindNode, "", "") {
-		node, err := object.Decode[corev1.Node](row)
+		node, err := object.Shared[corev1.Node](row)
 		if err != nil {
 			return nil, err
 		}

@@ -36,7 +36,7 @@ func (dg *Diagnoser) serviceProgress(svc *corev1.Service) (Progress, error) {
 	}
 	ready := 0
 	for _, row := range dg.Cfg.Consensus.Store().List(object.KindEndpointSlice, svc.Namespace, object.LabelIndex(object.LabelServiceName, svc.Name)) {
-		s, err := object.Decode[discoveryv1.EndpointSlice](row)
+		s, err := object.Shared[discoveryv1.EndpointSlice](row)
 		if err != nil {
 			return Progress{}, err
 		}
@@ -99,7 +99,7 @@ func (p podSources) list(namespace string) ([]podSource, error) {
 			continue
 		}
 		for _, row := range p.Cfg.Consensus.Store().List(kind.Name, namespace, "") {
-			obj, err := object.DecodeAny(row)
+			obj, err := object.SharedAny(row)
 			if err != nil {
 				return nil, err
 			}
@@ -184,7 +184,7 @@ func (p podSources) hasUnservedWorkload(namespace string) (bool, error) {
 	}
 	all = slices.DeleteFunc(slices.Clone(all), func(src podSource) bool { return !src.serves })
 	for _, row := range p.Cfg.Consensus.Store().List(object.KindService, namespace, "") {
-		svc, err := object.Decode[corev1.Service](row)
+		svc, err := object.Shared[corev1.Service](row)
 		if err != nil {
 			return false, err
 		}
@@ -227,7 +227,7 @@ func (dg *Diagnoser) endpointProblem(svc *corev1.Service) (string, error) {
 	}
 	var all []*discoveryv1.EndpointSlice
 	for _, row := range dg.Cfg.Consensus.Store().List(object.KindEndpointSlice, svc.Namespace, object.LabelIndex(object.LabelServiceName, svc.Name)) {
-		slice, err := object.Decode[discoveryv1.EndpointSlice](row)
+		slice, err := object.Shared[discoveryv1.EndpointSlice](row)
 		if err != nil {
 			return "", err
 		}
@@ -267,7 +267,7 @@ func (dg *Diagnoser) PortWarnings(results []store.Result) ([]string, error) {
 		if !ok || r.Action == manifest.Unchanged || object.IsCustom(r.Key.Kind) || r.Key.Kind != object.KindService && object.KindsByName[r.Key.Kind].PodTemplate == nil {
 			continue
 		}
-		obj, err := object.DecodeAny(row)
+		obj, err := object.SharedAny(row)
 		if err != nil {
 			return nil, err
 		}
@@ -279,7 +279,7 @@ func (dg *Diagnoser) PortWarnings(results []store.Result) ([]string, error) {
 		}
 		template, _ := object.PodTemplateOf(obj)
 		for _, row := range dg.Cfg.Consensus.Store().List(object.KindService, r.Key.Namespace, "") {
-			svc, err := object.Decode[corev1.Service](row)
+			svc, err := object.Shared[corev1.Service](row)
 			if err == nil && networking.Selects(svc, template.Meta.Labels) {
 				err = check(svc)
 			}

@@ -404,7 +404,7 @@ func quoteHost(host string) string {
 // cannot be decoded. "skein get" reports decoding errors.
 func getObject[T any](dg *Diagnoser, key state.Key) (*T, uint64) {
 	if row, ok := dg.Cfg.Consensus.Store().Get(key); ok {
-		if obj, err := object.Decode[T](row); err == nil {
+		if obj, err := object.Shared[T](row); err == nil {
 			return obj, row.Version
 		}
 	}

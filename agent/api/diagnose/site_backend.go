@@ -220,7 +220,7 @@ func (p podSources) summarizeBackends(o *Overview, key state.Key, rules []route.
 
 func (dg *Diagnoser) readyEndpoints(svc *corev1.Service) (n int, err error) {
 	for _, row := range dg.Cfg.Consensus.Store().List(object.KindEndpointSlice, svc.Namespace, object.LabelIndex(object.LabelServiceName, svc.Name)) {
-		slice, err := object.Decode[discoveryv1.EndpointSlice](row)
+		slice, err := object.Shared[discoveryv1.EndpointSlice](row)
 		if err != nil {
 			return 0, err
 		}

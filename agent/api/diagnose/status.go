@@ -129,7 +129,7 @@ func (dg *Diagnoser) Overview(ctx context.Context) (*Overview, error) {
 	health := dg.Cfg.Peers.Health()
 	down := 0
 	for _, row := range dg.Cfg.Consensus.Store().List(object.KindNode, "", "") {
-		node, err := object.Decode[corev1.Node](row)
+		node, err := object.Shared[corev1.Node](row)
 		if err != nil {
 			return nil, err
 		}
@@ -420,7 +420,7 @@ func (dg *Diagnoser) summarize(o *Overview, silent map[string]bool, list func(ki
 			continue
 		}
 		for _, row := range list(k.Name) {
-			obj, err := object.DecodeAny(row)
+			obj, err := object.SharedAny(row)
 			if err != nil {
 				return nil, err
 			}

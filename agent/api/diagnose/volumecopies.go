@@ -16,7 +16,7 @@ func (dg *Diagnoser) replicaProblems(others int) (string, error) {
 	var all []*storage.ReplicaStatus
 	assignments := map[string]*storage.VolumeAssignment{} // by node
 	for _, row := range dg.Cfg.Consensus.Store().List(object.KindPersistentVolumeClaim, "", "") {
-		claim, err := object.Decode[corev1.PersistentVolumeClaim](row)
+		claim, err := object.Shared[corev1.PersistentVolumeClaim](row)
 		if err != nil {
 			return "", err
 		}
@@ -27,7 +27,7 @@ func (dg *Diagnoser) replicaProblems(others int) (string, error) {
 		if node, ok := dg.Node(storage.VolumeNode(volume)); !ok || core.NodeStatus(node) != "Ready" {
 			continue
 		}
-		recorded, err := object.VolumeStateOf(dg.Cfg.Consensus.Store(), volume)
+		recorded, err := object.SharedVolumeState(dg.Cfg.Consensus.Store(), volume)
 		if err != nil {
 			return "", err
 		}
@@ -51,7 +51,7 @@ func (dg *Diagnoser) replicaProblems(others int) (string, error) {
 // replicaLines describes the replicas of a PersistentVolume, or of a claim's volume.
 func (dg *Diagnoser) replicaLines(row *state.Row) []string {
 	volume := &corev1.PersistentVolume{}
-	obj, err := object.DecodeAny(row)
+	obj, err := object.SharedAny(row)
 	if err != nil {
 		return nil // Describe reports the error
 	}
@@ -67,7 +67,7 @@ func (dg *Diagnoser) replicaLines(row *state.Row) []string {
 	if m := dg.MirrorOf(volume); m != nil {
 		return mirrorLines(m)
 	}
-	recorded, err := object.VolumeStateOf(dg.Cfg.Consensus.Store(), volume)
+	recorded, err := object.SharedVolumeState(dg.Cfg.Consensus.Store(), volume)
 	if err != nil {
 		return []string{err.Error()}
 	}

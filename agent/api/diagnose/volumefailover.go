@@ -70,7 +70,7 @@ func (dg *Diagnoser) ineffectiveFailover(v *corev1.PersistentVolume) string {
 // directories returns the managed volumes that are not mirrored and whose claims exist.
 func (dg *Diagnoser) directories() (out []*corev1.PersistentVolume, err error) {
 	for _, row := range dg.Cfg.Consensus.Store().List(object.KindPersistentVolume, "", "") {
-		v, err := object.Decode[corev1.PersistentVolume](row)
+		v, err := object.Shared[corev1.PersistentVolume](row)
 		if err != nil {
 			return nil, err
 		}

@@ -101,7 +101,7 @@ func (dg *Diagnoser) missingData(claim state.Key) string {
 	if !exists {
 		return ""
 	}
-	c, err := object.Decode[corev1.PersistentVolumeClaim](row)
+	c, err := object.Shared[corev1.PersistentVolumeClaim](row)
 	if err != nil || c.DeletionTimestamp != nil || !storage.Provisioned(c.Spec.VolumeName) {
 		return ""
 	}
@@ -127,7 +127,7 @@ func describeQuarantined(v *corev1.PersistentVolume, recorded *storage.VolumeSta
 // lostData reports the data instead.
 func (dg *Diagnoser) quarantineNotes() (out []string, err error) {
 	for _, row := range dg.Cfg.Consensus.Store().List(object.KindPersistentVolume, "", "") {
-		v, err := object.Decode[corev1.PersistentVolume](row)
+		v, err := object.Shared[corev1.PersistentVolume](row)
 		if err != nil {
 			return nil, err
 		}
@@ -189,7 +189,7 @@ func (dg *Diagnoser) copyAfter(v *corev1.PersistentVolume) (after time.Duration,
 	if !exists {
 		return 0, false
 	}
-	claim, err := object.Decode[corev1.PersistentVolumeClaim](row)
+	claim, err := object.Shared[corev1.PersistentVolumeClaim](row)
 	if err != nil {
 		return 0, false
 	}
@@ -201,7 +201,7 @@ func (dg *Diagnoser) lostVolumes() ([]Problem, error) {
 	var out []Problem
 	var lost []state.Key // claims for which a failover command was printed
 	for _, row := range dg.Cfg.Consensus.Store().List(object.KindPersistentVolume, "", "") {
-		v, err := object.Decode[corev1.PersistentVolume](row)
+		v, err := object.Shared[corev1.PersistentVolume](row)
 		if err != nil {
 			return nil, err
 		}

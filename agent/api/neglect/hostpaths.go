@@ -66,7 +66,7 @@ func dividePaths(server *backend.Server, namespace string, paths []string) (own,
 	if !ok {
 		return nil, paths
 	}
-	ns, err := object.Decode[corev1.Namespace](row)
+	ns, err := object.Shared[corev1.Namespace](row)
 	if err != nil || !object.IsProject(ns) {
 		return nil, paths
 	}

@@ -128,7 +128,7 @@ func (f *Finder) matters(namespace string) bool {
 
 func list[T any](store *state.Store, kind string) (objects []*T, _ error) {
 	for _, row := range store.List(kind, "", "") {
-		obj, err := object.Decode[T](row)
+		obj, err := object.Shared[T](row)
 		if err != nil {
 			return nil, err
 		}

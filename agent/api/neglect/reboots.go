@@ -31,7 +31,7 @@ func (f *Finder) dueReboots(ctx context.Context) ([]Note, error) {
 		if !exists {
 			continue
 		}
-		node, err := object.Decode[corev1.Node](row)
+		node, err := object.Shared[corev1.Node](row)
 		if err != nil {
 			return nil, err
 		}

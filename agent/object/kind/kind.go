@@ -8,6 +8,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/huandu/go-clone"
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	gvk "k8s.io/apimachinery/pkg/runtime/schema"
@@ -134,8 +135,7 @@ type Kind struct {
 	Type    reflect.Type // the struct type
 	New     func() Object
 	Shallow func(Object) Object // returns a shallow copy whose metadata may be set
-	// DeepCopy copies from into to, sharing only strings. It is nil if the type has no DeepCopyInto
-	// method.
+	// DeepCopy copies from into to, sharing only strings.
 	DeepCopy func(from, to Object)
 }
 
@@ -294,7 +294,8 @@ func New[T any, P interface {
 	}
 	cast := func(obj Object) *T { return (*T)(obj.(P)) }
 	type copier interface{ DeepCopyInto(*T) }
-	if _, ok := k.New().(copier); ok {
+	k.DeepCopy = func(from, to Object) { *cast(to) = *clone.Clone(cast(from)).(*T) }
+	if _, ok := k.New().(copier); ok { // generated code is faster
 		k.DeepCopy = func(from, to Object) { from.(copier).DeepCopyInto(cast(to)) }
 	}
 	k.Columns, k.KubernetesColumns = tables(p.Columns)

@@ -114,7 +114,7 @@ func (ru *Rules) reusedDataWarnings(set *appsv1.StatefulSet, from int, scaleFlag
 }
 
 // volumeFor returns the volume that a claim is bound to, or would be bound to when created. It
-// returns nil if the claim would start empty.
+// returns nil if the claim would start empty. The caller must not modify the result.
 func (ru *Rules) volumeFor(claim state.Key) (*corev1.PersistentVolume, error) {
 	name := ""
 	if row, exists := ru.Rows().Get(claim); exists {
@@ -126,7 +126,7 @@ func (ru *Rules) volumeFor(claim state.Key) (*corev1.PersistentVolume, error) {
 	}
 	var retained []*corev1.PersistentVolume
 	for _, row := range ru.Rows().List(object.KindPersistentVolume, "", "") {
-		v, err := object.Decode[corev1.PersistentVolume](row)
+		v, err := object.Shared[corev1.PersistentVolume](row)
 		if err != nil {
 			return nil, err
 		}

@@ -171,13 +171,13 @@ func Object(stored *state.Store, key state.Key, pending []object.Object) (object
 }
 
 // StorageInventory returns the volumes and classes that are available to claims once set is
-// applied.
+// applied. The caller must not modify them.
 func StorageInventory(rows *state.Store, set []object.Object) (*storage.Inventory, error) {
 	out := &storage.Inventory{Classes: map[string]*storagev1.StorageClass{}, Volumes: map[string]*corev1.PersistentVolume{}}
 	all := slices.Clone(set)
 	for _, name := range []string{object.KindPersistentVolume, object.KindStorageClass} {
 		for _, row := range rows.List(name, "", "") {
-			obj, err := object.DecodeAny(row)
+			obj, err := object.SharedAny(row)
 			if err != nil {
 				return nil, err
 			}

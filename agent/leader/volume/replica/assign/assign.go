@@ -214,7 +214,7 @@ func (b *Builder) runningImages(g *model.Group) (map[string]string, error) {
 		if !exists || cached.Deleting || cached.Phase != corev1.PodRunning {
 			continue
 		}
-		pod, err := object.Decode[corev1.Pod](row)
+		pod, err := object.Shared[corev1.Pod](row)
 		if err != nil {
 			return nil, err
 		}
@@ -234,7 +234,7 @@ func (b *Builder) runningImages(g *model.Group) (map[string]string, error) {
 // forEachDeleted calls visit for each managed volume whose data is being deleted.
 func (b *Builder) forEachDeleted(visit func(*corev1.PersistentVolume, *storage.VolumeState)) error {
 	for _, row := range b.View.Store.List(object.KindPersistentVolume, "", "") {
-		pv, err := object.Decode[corev1.PersistentVolume](row)
+		pv, err := object.Shared[corev1.PersistentVolume](row)
 		if err != nil {
 			return err
 		}

@@ -51,13 +51,13 @@ func (w *View) NodeIs(node string, condition func(*cache.Node) bool) bool {
 	return cached != nil && condition(cached)
 }
 
-// NodeObject returns the stored Node, or nil.
+// NodeObject returns the stored Node, or nil. The caller must not modify it.
 func (w *View) NodeObject(name string) *corev1.Node {
 	row, exists := w.Store.Get(model.NodeKey(name))
 	if !exists {
 		return nil
 	}
-	n, err := object.Decode[corev1.Node](row)
+	n, err := object.Shared[corev1.Node](row)
 	if err != nil {
 		return nil // the code that writes the Node reports the error
 	}
