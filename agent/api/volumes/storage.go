@@ -45,7 +45,7 @@ func (p *storageHandler) ListVolumes(ctx context.Context, req *skeinv1.ListVolum
 	}
 	out := &skeinv1.ListVolumesResponse{}
 	store := p.Cfg.Consensus.Store()
-	known, err := list(store, p.Cfg.MirrorReports)
+	known, err := list(store, req.GetNamespace(), p.Cfg.MirrorReports)
 	if err != nil {
 		return nil, err
 	}
@@ -166,16 +166,21 @@ func conversionNotices(store *state.Store, volumes []*skeinv1.VolumeInfo) (notic
 
 // List returns the volumes in a store. Each entry names the nodes that hold the volume's data and
 // replicas, and includes the status of any of those nodes that is not ready.
-func List(store *state.Store) ([]*skeinv1.VolumeInfo, error) { return list(store, nil) }
+func List(store *state.Store) ([]*skeinv1.VolumeInfo, error) { return list(store, "", nil) }
 
-func list(store *state.Store, reports backend.MirrorReports) ([]*skeinv1.VolumeInfo, error) {
+// list is like List, for the claims of one namespace. An empty namespace stands for all volumes.
+func list(store *state.Store, namespace string, reports backend.MirrorReports) ([]*skeinv1.VolumeInfo, error) {
 	var out []*skeinv1.VolumeInfo
 	var volumes []*corev1.PersistentVolume
 	for _, row := range store.List(object.KindPersistentVolume, "", "") {
-		v, err := object.Decode[corev1.PersistentVolume](row)
+		v, err := object.Shared[corev1.PersistentVolume](row)
 		if err != nil {
 			return nil, err
 		}
+		if ref := v.Spec.ClaimRef; namespace != "" && (ref == nil || ref.Namespace != namespace) {
+			continue
+		}
+
 		info, err := volumeInfo(store, v)
 		if err != nil {
 			return nil, err
@@ -217,7 +222,7 @@ func volumeInfo(store *state.Store, v *corev1.PersistentVolume) (*skeinv1.Volume
 	if at, unused := storage.VolumeLastUsed(v); unused {
 		info.UnusedSince = at.Unix()
 	}
-	recorded, err := object.VolumeStateOf(store, v)
+	recorded, err := object.SharedVolumeState(store, v)
 	if err != nil {
 		return nil, err
 	}
@@ -277,7 +282,7 @@ func (p *storageHandler) addPods(volumes []*skeinv1.VolumeInfo) error {
 		return nil
 	}
 	for _, row := range p.Cfg.Consensus.Store().List(object.KindPod, "", "") {
-		pod, err := object.Decode[corev1.Pod](row)
+		pod, err := object.Shared[corev1.Pod](row)
 		if err != nil {
 			return err
 		}

@@ -7,7 +7,6 @@ import (
 	"strings"
 
 	"github.com/skein-dev/skein/cli/internal/clierr"
-	"github.com/skein-dev/skein/cli/internal/output"
 	"github.com/skein-dev/skein/cli/internal/resource"
 	"github.com/skein-dev/skein/cli/internal/textutil"
 	"github.com/skein-dev/skein/internal/text/bytesize"

@@ -12,7 +12,6 @@ import (
 	"github.com/skein-dev/skein/cli/internal/client"
 	"github.com/skein-dev/skein/cli/internal/clierr"
 	"github.com/skein-dev/skein/cli/internal/cmdutil"
-	"github.com/skein-dev/skein/cli/internal/output"
 	"github.com/skein-dev/skein/cli/internal/projectflags"
 	"github.com/skein-dev/skein/cli/internal/spec"
 	"github.com/skein-dev/skein/cli/internal/textutil"

@@ -6,7 +6,6 @@ import (
 	"time"
 
 	"github.com/skein-dev/skein/cli/internal/cmdutil"
-	"github.com/skein-dev/skein/cli/internal/output"
 	"github.com/skein-dev/skein/internal/text/bytesize"
 )
 

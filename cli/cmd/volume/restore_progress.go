@@ -5,7 +5,6 @@ import (
 	"io"
 	"os"
 
-	"github.com/skein-dev/skein/cli/internal/output"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 

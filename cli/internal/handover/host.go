@@ -8,16 +8,13 @@ import (
 	"fmt"
 	"os"
 	"runtime"
-	"time"
 
 	"github.com/skein-dev/skein/cli/internal/client"
 	"github.com/skein-dev/skein/cli/internal/clierr"
 	"github.com/skein-dev/skein/cli/internal/cmdutil"
 	"github.com/skein-dev/skein/cli/internal/dockerjournal"
-	"github.com/skein-dev/skein/cli/internal/output"
 	"github.com/skein-dev/skein/cli/internal/textutil"
 	"github.com/skein-dev/skein/internal/docker/dockerengine"
-	"github.com/skein-dev/skein/internal/text/bytesize"
 )
 
 // A Host is the Docker engine of the node on which the CLI runs.

@@ -2,12 +2,9 @@ package preview
 
 import (
 	"context"
-	"fmt"
 	"sync"
 	"time"
 
-	"github.com/skein-dev/skein/cli/internal/output"
-	"github.com/skein-dev/skein/internal/text/bytesize"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
