@@ -14,7 +14,7 @@ import (
 
 // An ImageUse is a container with its image.
 type ImageUse struct {
-	Pod                 *corev1.Pod
+	Pod                 *corev1.Pod // must not be modified
 	Name, Image, Digest string
 	StartedAt           time.Time // zero if it is about to start
 	Restart             bool      // the Pod has started it before
@@ -41,7 +41,7 @@ func (n *Node) RunningImages(ctx context.Context) ([]ImageUse, error) {
 
 	pods := map[string]*corev1.Pod{}
 	for _, row := range n.cfg.Replica.Store().List(object.KindPod, "", object.NodeIndex(n.cfg.Name)) {
-		pod, err := object.Decode[corev1.Pod](row)
+		pod, err := object.Shared[corev1.Pod](row)
 		if err != nil {
 			return nil, err
 		}

@@ -44,10 +44,10 @@ func (n *Node) sweepVolumes(ctx context.Context) error {
 	if err != nil || len(assigned.Deleted) == 0 {
 		return err
 	}
-	deleted := assigned.Deleted
+	deleted := maps.Clone(assigned.Deleted)
 	volumes := assigned.Volumes
 	for _, row := range store.List(object.KindPod, "", object.NodeIndex(n.cfg.Name)) {
-		pod, err := object.Decode[corev1.Pod](row)
+		pod, err := object.Shared[corev1.Pod](row)
 		if err != nil {
 			return err
 		}

@@ -31,12 +31,12 @@ var ErrVolumeTaken = errors.New("a Pod started using the volume in the meantime"
 func (n *Node) volumePods(ids ...string) ([]*corev1.Pod, error) {
 	var out []*corev1.Pod
 	for _, row := range n.cfg.Replica.Store().List(object.KindPod, "", object.NodeIndex(n.cfg.Name)) {
-		pod, err := object.Decode[corev1.Pod](row)
+		pod, err := object.Shared[corev1.Pod](row)
 		if err != nil {
 			return nil, err
 		}
 		if usesAny(pod, ids) {
-			out = append(out, pod)
+			out = append(out, pod.DeepCopy())
 		}
 	}
 	slices.SortFunc(out, func(a, b *corev1.Pod) int {

@@ -15,20 +15,20 @@ import (
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
-// A BackupMember is a claim with a volume that skein manages.
+// A BackupMember is a claim with a volume that skein manages. Its objects must not be modified.
 type BackupMember struct {
 	Claim  *corev1.PersistentVolumeClaim
 	Volume *corev1.PersistentVolume
 	Status backup.Status
 }
 
-// getOptional returns nil if the object does not exist.
+// getOptional returns a shared object, or nil if it does not exist.
 func getOptional[T any](store Getter, key state.Key) (*T, error) {
 	row, ok := store.Get(key)
 	if !ok {
 		return nil, nil
 	}
-	return Decode[T](row)
+	return Shared[T](row)
 }
 
 // BackupMemberOf returns the named claim with its volume, or nil if the claim has no volume that
@@ -42,7 +42,7 @@ func BackupMemberOf(store Getter, namespace, name string) (*BackupMember, error)
 	if err != nil || volume == nil || !storage.IsManaged(volume) {
 		return nil, err
 	}
-	recorded, err := VolumeStateOf(store, volume)
+	recorded, err := SharedVolumeState(store, volume)
 	if err != nil {
 		return nil, err
 	}
@@ -85,7 +85,7 @@ func BackupPlanOf(store *state.Store, namespace, claim string) (*backup.Plan, er
 		if !ok {
 			continue
 		}
-		obj, err := DecodeAny(row)
+		obj, err := SharedAny(row)
 		if err != nil {
 			return nil, err
 		}
@@ -210,13 +210,15 @@ func UpdateBackupStatus(store Getter, members []*BackupMember, now time.Time, ch
 			return nil, nil, err
 		}
 		events[i] = change(i, &recorded.Backup)
-		recorded.Backup.Annotate(m.Volume)
-		ops, err := PutVolumeState(store, m.Volume, recorded)
+		volume := m.Volume.DeepCopy()
+		recorded.Backup.Annotate(volume)
+		ops, err := PutVolumeState(store, volume, recorded)
 		if err != nil {
 			return nil, nil, err
 		}
-		recorded.Backup.SetCondition(m.Claim, now)
-		claimOps, err := putChanged(store, m.Claim)
+		claim := m.Claim.DeepCopy()
+		recorded.Backup.SetCondition(claim, now)
+		claimOps, err := putChanged(store, claim)
 		if err != nil {
 			return nil, nil, err
 		}

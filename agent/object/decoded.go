@@ -1,11 +1,11 @@
 package object
 
 import (
-	"errors"
 	"fmt"
-	"maps"
 	"reflect"
 	"sync"
+	"sync/atomic"
+	"testing"
 
 	"github.com/skein-dev/skein/consensus/state"
 )
@@ -35,6 +35,9 @@ type decoded struct {
 	once sync.Once
 	obj  Object // must not be modified
 	err  error
+
+	// original is a copy of obj from when that was first shared. Only tests have it.
+	original atomic.Pointer[Object]
 }
 
 // ExpireDecoded frees the decoded rows that have not been used since the previous call. Without
@@ -74,12 +77,16 @@ func (c *decodeCache) entry(row *state.Row) *decoded {
 	return d
 }
 
-// get returns the decoded object of a row of kind k.
+// get returns the decoded object of a row of kind k. In a test, it panics if that has been modified.
 func (d *decoded) get(k *Kind, row *state.Row) (Object, error) {
 	d.once.Do(func() {
 		d.obj = k.New()
 		d.err = unmarshal(row, d.obj)
 	})
+
+	if original := d.original.Load(); original != nil && !reflect.DeepEqual(*original, d.obj) {
+		panic(fmt.Sprintf("the shared object of %s was modified", row.Key))
+	}
 	return d.obj, d.err
 }
 
@@ -119,29 +126,13 @@ func SharedAny(row *state.Row) (Object, error) {
 	if !builtIn || !isCached(row) {
 		return DecodeAny(row)
 	}
-	return recent.entry(row).get(k, row)
-}
 
-// CheckShared returns an error for each cached object that a caller has modified. It is for tests.
-func CheckShared() error {
-	entries := map[*state.Row]*decoded{}
-	recent.mu.Lock()
-	maps.Copy(entries, recent.previous)
-	maps.Copy(entries, recent.current)
-	recent.mu.Unlock()
-
-	var modified []error
-	for row, d := range entries {
-		k, builtIn := KindsByName[row.Key.Kind]
-		if !builtIn {
-			continue
-		}
-
-		shared, _ := d.get(k, row) // an error leaves the same part of both objects
-		original, _ := new(decoded).get(k, row)
-		if !reflect.DeepEqual(shared, original) {
-			modified = append(modified, fmt.Errorf("the shared object of %s was modified", row.Key))
-		}
+	d := recent.entry(row)
+	obj, err := d.get(k, row)
+	if testing.Testing() && d.original.Load() == nil {
+		original := k.New()
+		k.DeepCopy(obj, original)
+		d.original.CompareAndSwap(nil, &original)
 	}
-	return errors.Join(modified...)
+	return obj, err
 }

@@ -126,15 +126,14 @@ func TestSharedRejectsAnotherKind(t *testing.T) {
 	}
 }
 
-func TestCheckSharedFindsModification(t *testing.T) {
-	pod := sharedPod(t, rowOnNode("n1"))
-	pod.Labels["app"] = "changed"
-	if err := CheckShared(); err == nil {
-		t.Error("CheckShared found no modification")
-	}
+func TestModificationOfSharedObjectIsDetected(t *testing.T) {
+	row := rowOnNode("n1")
+	sharedPod(t, row).Labels["app"] = "changed"
 
-	pod.Labels["app"] = "web"
-	if err := CheckShared(); err != nil {
-		t.Error(err)
-	}
+	defer func() {
+		if recover() == nil {
+			t.Error("the next Decode returned the modified Pod")
+		}
+	}()
+	decodedPod(t, row)
 }

@@ -45,13 +45,22 @@ func PlacementsOn(store *state.Store, node string) (list []*placement.ProjectPla
 
 // Workloads returns the objects with a Pod template that users can write, except Pods. An empty namespace
 // stands for all.
-func Workloads(store *state.Store, namespace string) (list []Object, _ error) {
+func Workloads(store *state.Store, namespace string) ([]Object, error) {
+	return readWorkloads(store, namespace, DecodeAny)
+}
+
+// SharedWorkloads is like Workloads, but the caller must not modify the objects.
+func SharedWorkloads(store *state.Store, namespace string) ([]Object, error) {
+	return readWorkloads(store, namespace, SharedAny)
+}
+
+func readWorkloads(store *state.Store, namespace string, decode func(*state.Row) (Object, error)) (list []Object, _ error) {
 	for _, k := range workloads {
 		if !k.Manifest || k.Name == KindPod {
 			continue
 		}
 		for _, row := range store.List(k.Name, namespace, "") {
-			obj, err := DecodeAny(row)
+			obj, err := decode(row)
 			if err != nil {
 				return nil, err
 			}

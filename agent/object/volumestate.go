@@ -56,7 +56,7 @@ func PutVolumeState(store Getter, v *corev1.PersistentVolume, s *storage.VolumeS
 }
 
 // VolumeGroup returns the PersistentVolumes of v's consistency group, v included, sorted by name.
-// It omits members that were deleted or are on another node.
+// It omits members that were deleted or are on another node. The caller must not modify them.
 func VolumeGroup(store Getter, v *corev1.PersistentVolume) ([]*corev1.PersistentVolume, error) {
 	s, err := SharedVolumeState(store, v)
 	if err != nil || len(s.Group) == 0 {
@@ -72,7 +72,7 @@ func VolumeGroup(store Getter, v *corev1.PersistentVolume) ([]*corev1.Persistent
 		if !ok {
 			continue
 		}
-		member, err := Decode[corev1.PersistentVolume](row)
+		member, err := Shared[corev1.PersistentVolume](row)
 		if err != nil {
 			return nil, err
 		}
@@ -83,21 +83,22 @@ func VolumeGroup(store Getter, v *corev1.PersistentVolume) ([]*corev1.Persistent
 	return group, nil
 }
 
-// VolumeAssignmentOf returns the volumes assigned to a node. The caller may modify the result. It
-// is empty if the leader has assigned nothing, and is never nil, even on error.
+// VolumeAssignmentOf returns the volumes assigned to a node. It is empty if the leader has assigned
+// nothing, and is never nil, even on error. The caller may replace its maps, but must not modify them.
 func VolumeAssignmentOf(store Getter, node string) (*storage.VolumeAssignment, error) {
 	row, ok := store.Get(state.Key{Kind: KindVolumeAssignment, Name: node})
 	if !ok {
 		return storage.NewVolumeAssignment(node, ""), nil
 	}
-	stored, err := Decode[storage.VolumeAssignment](row)
+	stored, err := Shared[storage.VolumeAssignment](row)
 	if err != nil {
 		return storage.NewVolumeAssignment(node, ""), err
 	}
-	return stored, nil
+	return new(*stored), nil
 }
 
 // UpdateVolumeAssignment returns the operations that apply a change to a node's VolumeAssignment.
+// change must replace the maps instead of modifying them.
 // It returns no operations if the node does not exist or nothing changes.
 func UpdateVolumeAssignment(store Getter, node string, change func(*storage.VolumeAssignment)) ([]*logv1.Op, error) {
 	nodeRow, ok := store.Get(state.Key{Kind: KindNode, Name: node})

@@ -96,11 +96,17 @@ func (s *Server) NotFoundNear(kind object.Kind, namespace, name string) error {
 }
 
 func (s *Server) Node(name string) (*corev1.Node, bool) {
+	node, ok := s.SharedNode(name)
+	return node.DeepCopy(), ok
+}
+
+// SharedNode is like Node, but the caller must not modify the result.
+func (s *Server) SharedNode(name string) (*corev1.Node, bool) {
 	row, ok := s.Cfg.Consensus.Store().Get(state.Key{Kind: object.KindNode, Name: name})
 	if !ok {
 		return nil, false
 	}
-	node, err := object.Decode[corev1.Node](row)
+	node, err := object.Shared[corev1.Node](row)
 	return node, err == nil
 }
 

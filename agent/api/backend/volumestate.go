@@ -20,6 +20,11 @@ func (s *Server) VolumeState(v *corev1.PersistentVolume) *storage.VolumeState {
 
 // VolumeOf returns the PersistentVolume of a claim, or nil if it has none.
 func (s *Server) VolumeOf(namespace, claim string) *corev1.PersistentVolume {
+	return s.SharedVolumeOf(namespace, claim).DeepCopy()
+}
+
+// SharedVolumeOf is like VolumeOf, but the caller must not modify the result.
+func (s *Server) SharedVolumeOf(namespace, claim string) *corev1.PersistentVolume {
 	row, ok := s.Cfg.Consensus.Store().Get(state.Key{Kind: object.KindPersistentVolumeClaim, Namespace: namespace, Name: claim})
 	if !ok {
 		return nil
@@ -31,7 +36,7 @@ func (s *Server) VolumeOf(namespace, claim string) *corev1.PersistentVolume {
 	if row, ok = s.Cfg.Consensus.Store().Get(state.Key{Kind: object.KindPersistentVolume, Name: c.Spec.VolumeName}); !ok {
 		return nil
 	}
-	v, err := object.Decode[corev1.PersistentVolume](row)
+	v, err := object.Shared[corev1.PersistentVolume](row)
 	if err != nil || BelongsToAnother(v, c) {
 		return nil
 	}

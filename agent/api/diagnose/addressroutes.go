@@ -16,7 +16,7 @@ func (dg *Diagnoser) programProblems(pool *object.AddressPool) []Problem {
 	}
 	var nodes []*corev1.Node
 	for _, row := range dg.Cfg.Consensus.Store().List(object.KindNode, "", "") {
-		if n, ok := dg.Node(row.Key.Name); ok && dg.NodeIsVoter(n.Name) {
+		if n, ok := dg.SharedNode(row.Key.Name); ok && dg.NodeIsVoter(n.Name) {
 			nodes = append(nodes, n)
 		}
 	}

@@ -173,7 +173,7 @@ func (dg *Diagnoser) unsavedData(namespace string, data *release.Data) (names []
 			continue
 		}
 		names = append(names, claim)
-		if pv := dg.VolumeOf(namespace, claim); pv != nil && storage.IsManaged(pv) && !storage.OwnershipOf(pv).Mirrored {
+		if pv := dg.SharedVolumeOf(namespace, claim); pv != nil && storage.IsManaged(pv) && !storage.OwnershipOf(pv).Mirrored {
 			hasDirectory = true
 		}
 	}

@@ -196,7 +196,7 @@ func (dg *Diagnoser) noteRestoredClaim(s *Progress, p *corev1.Pod) {
 
 	refusal := podNotes(p)
 	for _, claim := range core.Claims(p) {
-		v := dg.VolumeOf(p.Namespace, claim)
+		v := dg.SharedVolumeOf(p.Namespace, claim)
 		if v == nil {
 			continue
 		}

@@ -13,7 +13,7 @@ func (dg *Diagnoser) PredictFailover(ctx context.Context, nodes []string) (*skei
 		return nil, backend.ErrNotLeader
 	}
 	for _, name := range nodes {
-		if _, ok := dg.Node(name); !ok {
+		if _, ok := dg.SharedNode(name); !ok {
 			return nil, backend.NoSuchObject(&skeinv1.ObjectRef{Kind: "node", Name: name})
 		}
 	}
@@ -43,7 +43,7 @@ func (dg *Diagnoser) ImpairedVoters() (impaired []string, _ error) {
 	}
 	health := dg.Cfg.Peers.Health()
 	for _, m := range members {
-		node, ok := dg.Node(m.Name)
+		node, ok := dg.SharedNode(m.Name)
 		if m.Voter && ok && !dg.checkVoter(&Overview{}, node, countsTowardQuorum(node, health[m.Name].State == "alive" || m.Name == dg.Cfg.Name)) {
 			impaired = append(impaired, m.Name)
 		}

@@ -179,7 +179,7 @@ func (v *mirroredVolume) shortage() string {
 func (dg *Diagnoser) failoverObstacle(v *mirroredVolume) string {
 	for _, pod := range v.pods {
 		for _, claim := range core.Claims(pod) {
-			other := dg.VolumeOf(pod.Namespace, claim)
+			other := dg.SharedVolumeOf(pod.Namespace, claim)
 			if other == nil || storage.VolumeNode(other) == "" || storage.OwnershipOf(other).Mirrored {
 				continue
 			}
@@ -187,7 +187,7 @@ func (dg *Diagnoser) failoverObstacle(v *mirroredVolume) string {
 				return fmt.Sprintf("its Pods also use persistentvolumeclaim/%s, which is a host path on node %s", claim, storage.VolumeNode(other))
 			}
 			_, automatic := dg.automaticFailover(other)
-			if _, exists := dg.Node(storage.VolumeNode(other)); !exists {
+			if _, exists := dg.SharedNode(storage.VolumeNode(other)); !exists {
 				automatic = false // a directory on a removed node waits for the user
 			}
 			if !automatic && slices.Contains(v.recorded.Group, other.Name) {
@@ -313,7 +313,7 @@ func mirrorLines(m *backend.Mirror) (lines []string) {
 func (dg *Diagnoser) explainMirror(e *printer.Explanation, obj object.Object) {
 	pv, _ := obj.(*corev1.PersistentVolume)
 	if claim, ok := obj.(*corev1.PersistentVolumeClaim); ok {
-		pv = dg.VolumeOf(claim.Namespace, claim.Name)
+		pv = dg.SharedVolumeOf(claim.Namespace, claim.Name)
 	}
 	if pv == nil {
 		return

@@ -179,7 +179,7 @@ func (dg *Diagnoser) healthProblems(obj object.Object, health *kind.Health, pods
 				p.causes = []string{nodeDownID(o.Name)}
 			}
 		case *corev1.PersistentVolumeClaim:
-			if v := dg.VolumeOf(o.Namespace, o.Name); v != nil {
+			if v := dg.SharedVolumeOf(o.Namespace, o.Name); v != nil {
 				p.causes = []string{nodeDownID(storage.VolumeNode(v))}
 			}
 			if topic == string(corev1.PersistentVolumeClaimFileSystemResizePending) {
@@ -227,7 +227,7 @@ func (dg *Diagnoser) attribute(p *Problem, pods []*corev1.Pod) {
 			p.Since = since
 		}
 		restarted := slices.ContainsFunc(pod.Status.ContainerStatuses, func(s corev1.ContainerStatus) bool { return s.RestartCount > 0 })
-		switch node, scheduled := dg.Node(pod.Spec.NodeName); {
+		switch node, scheduled := dg.SharedNode(pod.Spec.NodeName); {
 		case scheduled && core.NodeStatus(node) != "Ready":
 			p.causes = append(p.causes, nodeDownID(node.Name))
 		case severity == core.Unschedulable && !scheduled:
@@ -259,7 +259,7 @@ func unreadySince(pod *corev1.Pod) time.Time {
 // those of the nodes with its volumes, and those that the Pod was created in response to.
 func (dg *Diagnoser) nodesMissedBy(pod *corev1.Pod) (ids []string) {
 	for _, claim := range core.Claims(pod) {
-		if v := dg.VolumeOf(pod.Namespace, claim); v != nil {
+		if v := dg.SharedVolumeOf(pod.Namespace, claim); v != nil {
 			ids = append(ids, nodeDownID(storage.VolumeNode(v)))
 		}
 	}
@@ -267,7 +267,7 @@ func (dg *Diagnoser) nodesMissedBy(pod *corev1.Pod) (ids []string) {
 		if health.State == "alive" {
 			continue
 		}
-		if node, ok := dg.Node(name); ok && pod.CreationTimestamp.Sub(core.NodeCondition(node, corev1.NodeReady).LastTransitionTime.Time).Abs() < time.Minute {
+		if node, ok := dg.SharedNode(name); ok && pod.CreationTimestamp.Sub(core.NodeCondition(node, corev1.NodeReady).LastTransitionTime.Time).Abs() < time.Minute {
 			ids = append(ids, nodeDownID(name))
 		}
 	}

@@ -55,7 +55,7 @@ func (dg *Diagnoser) unconfirmedProblem(v *corev1.PersistentVolume, wait *storag
 // addUnconfirmed adds the problems of the claims whose volumes wait after a recovery of the cluster.
 func (dg *Diagnoser) addUnconfirmed(o *Overview, claims []*state.Row) {
 	for _, row := range claims {
-		v := dg.VolumeOf(row.Key.Namespace, row.Key.Name)
+		v := dg.SharedVolumeOf(row.Key.Namespace, row.Key.Name)
 		if v == nil || v.Spec.ClaimRef == nil {
 			continue
 		}

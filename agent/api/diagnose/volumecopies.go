@@ -20,11 +20,11 @@ func (dg *Diagnoser) replicaProblems(others int) (string, error) {
 		if err != nil {
 			return "", err
 		}
-		volume := dg.VolumeOf(claim.Namespace, claim.Name)
+		volume := dg.SharedVolumeOf(claim.Namespace, claim.Name)
 		if volume == nil || storage.OwnershipOf(volume).New {
 			continue // nothing to replicate yet
 		}
-		if node, ok := dg.Node(storage.VolumeNode(volume)); !ok || core.NodeStatus(node) != "Ready" {
+		if node, ok := dg.SharedNode(storage.VolumeNode(volume)); !ok || core.NodeStatus(node) != "Ready" {
 			continue
 		}
 		recorded, err := object.SharedVolumeState(dg.Cfg.Consensus.Store(), volume)
@@ -59,7 +59,7 @@ func (dg *Diagnoser) replicaLines(row *state.Row) []string {
 	case *corev1.PersistentVolume:
 		volume = o
 	case *corev1.PersistentVolumeClaim:
-		volume = dg.VolumeOf(o.Namespace, o.Name)
+		volume = dg.SharedVolumeOf(o.Namespace, o.Name)
 		if volume == nil {
 			return nil
 		}

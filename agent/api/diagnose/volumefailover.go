@@ -56,7 +56,7 @@ func (dg *Diagnoser) ineffectiveFailover(v *corev1.PersistentVolume) string {
 	if _, automatic := dg.automaticFailover(v); automatic {
 		return ""
 	}
-	node, exists := dg.Node(storage.VolumeNode(v))
+	node, exists := dg.SharedNode(storage.VolumeNode(v))
 	switch {
 	case own.Leased:
 		return "does not fail over automatically: set " + storage.AnnotationOnNodeLoss + " on the other claims that its Pods use"
@@ -181,7 +181,7 @@ func (dg *Diagnoser) explainFailovers(explanation *printer.Explanation, obj obje
 	slices.Sort(claims)
 	var past directoryFailovers
 	for _, claim := range slices.Compact(claims) {
-		v := dg.VolumeOf(obj.GetNamespace(), claim)
+		v := dg.SharedVolumeOf(obj.GetNamespace(), claim)
 		if v == nil || !storage.IsManaged(v) || v.Spec.ClaimRef == nil {
 			continue
 		}

@@ -25,7 +25,7 @@ func (dg *Diagnoser) lostData(v *corev1.PersistentVolume) string {
 	if _, released := storage.KeptUntil(v); name == "" || released || !storage.IsManaged(v) || v.Spec.ClaimRef == nil || v.DeletionTimestamp != nil {
 		return ""
 	}
-	node, exists := dg.Node(name)
+	node, exists := dg.SharedNode(name)
 	recorded := dg.VolumeState(v)
 	if recorded.Unconfirmed != nil {
 		return dg.describeUnconfirmed(v, recorded.Unconfirmed)
@@ -155,7 +155,7 @@ func (dg *Diagnoser) quarantineNotes() (out []string, err error) {
 // downReplicaNodes returns the nodes that have a complete replica and are down.
 func (dg *Diagnoser) downReplicaNodes(copies []storage.VolumeReplica) (out []string) {
 	for _, c := range copies {
-		n, exists := dg.Node(c.Node)
+		n, exists := dg.SharedNode(c.Node)
 		if !exists || c.At.IsZero() {
 			continue
 		}
@@ -260,7 +260,7 @@ func (dg *Diagnoser) explainLostData(explanation *printer.Explanation, obj objec
 	case *corev1.PersistentVolume:
 		lines = append(lines, dg.lostData(o))
 	case *corev1.PersistentVolumeClaim:
-		if v := dg.VolumeOf(o.Namespace, o.Name); v != nil { // for an unbound claim, the explanation already gives the reason
+		if v := dg.SharedVolumeOf(o.Namespace, o.Name); v != nil { // for an unbound claim, the explanation already gives the reason
 			lines = append(lines, dg.lostData(v))
 		}
 	case *corev1.Pod:
@@ -286,7 +286,7 @@ func (dg *Diagnoser) awaitedData(pods ...*corev1.Pod) (lines []string) {
 		}
 		for _, claim := range core.Claims(pod) {
 			text := dg.missingData(state.Key{Kind: object.KindPersistentVolumeClaim, Namespace: pod.Namespace, Name: claim})
-			if v := dg.VolumeOf(pod.Namespace, claim); v != nil {
+			if v := dg.SharedVolumeOf(pod.Namespace, claim); v != nil {
 				text = cmp.Or(dg.lostData(v), dg.heldData(pod, v))
 			}
 			if !slices.Contains(lines, text) {
@@ -300,7 +300,7 @@ func (dg *Diagnoser) awaitedData(pods ...*corev1.Pod) (lines []string) {
 // heldData explains that an unscheduled Pod's data is on a node that accepts no Pods, and how to
 // move the data. It returns "" if that is not the case.
 func (dg *Diagnoser) heldData(pod *corev1.Pod, v *corev1.PersistentVolume) string {
-	node, exists := dg.Node(storage.VolumeNode(v))
+	node, exists := dg.SharedNode(storage.VolumeNode(v))
 	if pod.Spec.NodeName != "" || !exists || !storage.IsManaged(v) || v.Spec.ClaimRef == nil {
 		return ""
 	}
@@ -324,7 +324,7 @@ func (dg *Diagnoser) heldByNode(p *corev1.Pod) string {
 	if p.DeletionTimestamp == nil || p.Spec.NodeName == "" {
 		return ""
 	}
-	if node, exists := dg.Node(p.Spec.NodeName); !exists || !core.NodeLost(node) {
+	if node, exists := dg.SharedNode(p.Spec.NodeName); !exists || !core.NodeLost(node) {
 		return core.CleanupFailure(p)
 	}
 	return core.StoppingOnLostNode(p)

@@ -41,7 +41,7 @@ func hostPathsOf(workloads ...object.Object) []string {
 // not manage, as with NFS.
 func foreignClaimsOf(server *backend.Server, namespace string, workloads ...object.Object) []string {
 	return slices.DeleteFunc(object.MountsOf(nil, workloads...).WritableClaims(), func(claim string) bool {
-		volume := server.VolumeOf(namespace, claim)
+		volume := server.SharedVolumeOf(namespace, claim)
 		return volume == nil || storage.IsManaged(volume)
 	})
 }
@@ -94,7 +94,7 @@ func SchedulesOf(store *state.Store, namespace string) ([]*cluster.BackupSchedul
 
 // foreignClaims finds the claims that no backup contains, whatever its schedule.
 func (f *Finder) foreignClaims(ctx context.Context) (notes []Note, _ error) {
-	workloads, err := object.Workloads(f.store(), "")
+	workloads, err := object.SharedWorkloads(f.store(), "")
 	if err != nil {
 		return nil, err
 	}
@@ -119,7 +119,7 @@ func (f *Finder) foreignClaims(ctx context.Context) (notes []Note, _ error) {
 
 // hostData finds the host paths to which workloads write, and that no schedule backs up.
 func (f *Finder) hostData(ctx context.Context) (notes []Note, _ error) {
-	workloads, err := object.Workloads(f.store(), "")
+	workloads, err := object.SharedWorkloads(f.store(), "")
 	if err != nil {
 		return nil, err
 	}

@@ -3,6 +3,7 @@ package recovery
 import (
 	"cmp"
 	"fmt"
+	"maps"
 	"slices"
 	"time"
 
@@ -202,11 +203,13 @@ func (p *preparation) clearAssignments() error {
 }
 
 func clearInstructions(assignment *storage.VolumeAssignment) {
+	assignment.Volumes = maps.Clone(assignment.Volumes)
 	for id, entry := range assignment.Volumes {
 		entry.Move = nil
 		assignment.Volumes[id] = entry
 	}
 
+	assignment.Mirrors = maps.Clone(assignment.Mirrors)
 	for id, entry := range assignment.Mirrors {
 		entry.Release = time.Time{}
 		entry.Conversion = storage.NodeConversion{}

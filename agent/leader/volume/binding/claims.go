@@ -27,7 +27,7 @@ func (p *pass) syncClaims(inventory *storage.Inventory) error {
 
 	var unbound []*corev1.PersistentVolumeClaim
 	for _, row := range p.term.Store.List(object.KindPersistentVolumeClaim, "", "") {
-		claim, err := object.Decode[corev1.PersistentVolumeClaim](row)
+		claim, err := object.Shared[corev1.PersistentVolumeClaim](row)
 		if err != nil {
 			return err
 		}
@@ -42,7 +42,7 @@ func (p *pass) syncClaims(inventory *storage.Inventory) error {
 			continue // it gets the retained volume; see claimOf
 		}
 		if storage.Unbound(claim, inventory.Volumes[claim.Spec.VolumeName]) {
-			unbound = append(unbound, claim)
+			unbound = append(unbound, claim.DeepCopy())
 		}
 	}
 

@@ -44,13 +44,14 @@ func (p *pass) syncManagedVolume(row *state.Row) error {
 }
 
 // claimOf returns the claim that a volume is bound to, or nil if that claim is deleted or has
-// another volume. A new claim gets the volume of the previous claim with the same name.
+// another volume. A new claim gets the volume of the previous claim with the same name. The caller must
+// not modify the result.
 func (p *pass) claimOf(pv *corev1.PersistentVolume) (*corev1.PersistentVolumeClaim, error) {
 	row, exists := p.term.Store.Get(claimKeyOf(pv))
 	if !exists || pv.DeletionTimestamp != nil {
 		return nil, nil
 	}
-	claim, err := object.Decode[corev1.PersistentVolumeClaim](row)
+	claim, err := object.Shared[corev1.PersistentVolumeClaim](row)
 	if err != nil {
 		return nil, err
 	}
@@ -102,9 +103,9 @@ func (p *pass) syncBound(pv *corev1.PersistentVolume, version uint64, claim *cor
 			", which has the data of the deleted claim with the same name"
 		p.events = append(p.events, claimEvent(claim, corev1.EventTypeNormal, "DataIsBack", text))
 	}
-	claimVersion := object.Version(claim)
-	storage.BindClaim(claim, pv)
-	return p.put(claim, claimVersion)
+	bound := claim.DeepCopy()
+	storage.BindClaim(bound, pv)
+	return p.put(bound, object.Version(claim))
 }
 
 // reclaim binds a volume to claim if it was released or belonged to an earlier claim. It reports

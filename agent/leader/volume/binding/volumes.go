@@ -148,7 +148,7 @@ func retainedVolume(term *controller.Term, claim state.Key) (*corev1.PersistentV
 
 	var latest *corev1.PersistentVolume
 	for _, row := range term.Store.List(object.KindPersistentVolume, "", "") {
-		pv, err := object.Decode[corev1.PersistentVolume](row)
+		pv, err := object.Shared[corev1.PersistentVolume](row)
 		if err != nil {
 			return nil, err
 		}
@@ -159,7 +159,7 @@ func retainedVolume(term *controller.Term, claim state.Key) (*corev1.PersistentV
 			latest = pv
 		}
 	}
-	return latest, nil
+	return latest.DeepCopy(), nil
 }
 
 // skipsRetained is [storage.Inventory.SkipsRetained] for a stored claim. It loads the inventory
