@@ -78,19 +78,20 @@ func (q *logQueue) Close() {
 	q.cond.Broadcast()
 }
 
-// take waits for lines and returns all that are queued. It returns none once the queue is empty and
-// all readers have ended.
-func (q *logQueue) take() []*skeinv1.LogsResponse {
+// take waits for lines and returns all that are queued, and their size. It returns none once the queue
+// is empty and all readers have ended.
+func (q *logQueue) take() (lines []*skeinv1.LogsResponse, size int) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	for len(q.lines) == 0 && q.readers > 0 {
 		q.cond.Wait()
 	}
-	out := q.lines
+	lines = q.lines
+	size = q.bytes
 	q.lines = nil
 	q.bytes = 0
 	q.cond.Broadcast()
-	return out
+	return lines, size
 }
 
 // Send sends queued lines until all readers have ended, and returns the first error. If send fails,
@@ -98,11 +99,15 @@ func (q *logQueue) take() []*skeinv1.LogsResponse {
 func (q *logQueue) Send(ctx context.Context, cancel context.CancelFunc, batches bool, send func(*skeinv1.LogsResponse) error) error {
 	var sendErr error
 	var last time.Time
+	var size int // of the last batch
 	for {
-		if batches && time.Since(last) < batchIdle {
+		// A backlog needs no delay to fill a batch.
+		if batches && time.Since(last) < batchIdle && size < maxQueued/4 {
 			sleep(ctx, batchDelay)
 		}
-		lines := q.take()
+
+		var lines []*skeinv1.LogsResponse
+		lines, size = q.take()
 		last = time.Now()
 		if len(lines) == 0 {
 			return cmp.Or(sendErr, q.err)

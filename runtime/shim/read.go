@@ -48,11 +48,10 @@ func (d Dir) ReadLog(ctx context.Context, id string, opt ReadOptions, each func(
 			_ = f.Close()
 		}
 	}()
-	skip, err := r.skip(files, opt)
+	start, skip, err := r.findTail(files, opt.Tail)
 	if err != nil {
 		return err
 	}
-	r.progress = progress{}
 	var counter lineCounter
 	lines := newAssembler(func(l Line) error {
 		if counter.number(l) <= skip {
@@ -61,11 +60,8 @@ func (d Dir) ReadLog(ctx context.Context, id string, opt ReadOptions, each func(
 		l.Stream = min(l.Stream, Stderr) // notices are delivered on stderr
 		return each(l)
 	})
-	for _, f := range files {
-		r.current = cursor{file: f}
-		if err := r.read(&r.current, size(f), lines.add); err != nil {
-			return err
-		}
+	if err := r.readFrom(files, start, lines.add); err != nil {
+		return err
 	}
 	if opt.Follow {
 		if err := r.follow(closed, lines.add); err != nil {
@@ -192,47 +188,6 @@ func (r *reader) open() ([]*os.File, error) {
 		_ = current.Close()
 		_ = old.Close()
 	}
-}
-
-// skip returns the number of lines to skip so that Tail lines remain.
-func (r *reader) skip(files []*os.File, opt ReadOptions) (int64, error) {
-	if opt.Tail < 0 {
-		return 0, nil
-	}
-	var counter lineCounter
-	count := newAssembler(func(l Line) error { counter.number(l); return nil })
-	for _, f := range files {
-		if err := r.read(&cursor{file: f}, size(f), count.add); err != nil {
-			return 0, err
-		}
-	}
-	if err := count.flush(true); err != nil {
-		return 0, err
-	}
-	return max(counter.n-opt.Tail, 0), nil
-}
-
-// lineCounter numbers lines from 1 in the order in which they start. A long line arrives in
-// fragments, which may be interleaved with the other stream.
-type lineCounter struct {
-	n    int64
-	open [Lost]int64 // indexed by stream-1: number of the unfinished line, or 0
-}
-
-// number returns the number of the line to which l belongs.
-func (s *lineCounter) number(l Line) int64 {
-	open := &s.open[l.Stream-1]
-	line := *open
-	if line == 0 {
-		s.n++
-		line = s.n
-	}
-
-	*open = 0
-	if l.Partial {
-		*open = line
-	}
-	return line
 }
 
 // read passes the frames before offset end to emit. A negative end reads all frames.
