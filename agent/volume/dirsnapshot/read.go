@@ -196,7 +196,7 @@ func (s *Service) Read(ctx context.Context, p *skeinv1.DirectorySnapshotPath, ar
 	if name == "" && v.main.IsFile {
 		name = path.Base(v.main.Name)
 	}
-	w := &packer{ctx: ctx, out: tar.NewWriter(archive), top: name, dirs: map[string]bool{}, linked: map[string]string{}}
+	w := &packer{ctx: ctx, out: tar.NewWriter(archive), raw: archive, top: name, dirs: map[string]bool{}, linked: map[string]string{}}
 	for _, l := range v.layers {
 		if l.isLater && name == "" {
 			w.notice("/" + l.path + ": it has files that were written during the revert; copy it by its name")

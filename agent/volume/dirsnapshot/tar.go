@@ -5,12 +5,14 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"io"
 	"path"
 	"strings"
 
 	"golang.org/x/sys/unix"
 
 	"github.com/skein-dev/skein/agent/volume/dirsnapshot/packs"
+	"github.com/skein-dev/skein/internal/backup/sparsetar"
 	"github.com/skein-dev/skein/internal/backup/tarcopy"
 	"github.com/skein-dev/skein/runtime/disk"
 	"github.com/skein-dev/skein/runtime/volume/replication"
@@ -22,7 +24,8 @@ const maxNotices = 20
 type packer struct {
 	ctx     context.Context
 	out     *tar.Writer
-	top     string // the requested path
+	raw     io.Writer // below out, for sparse files
+	top     string    // the requested path
 	found   bool
 	dirs    map[string]bool   // the paths of the directories that have been written
 	linked  map[string]string // the name of the first entry for each file with hard links
@@ -84,17 +87,48 @@ func (w *packer) addFile(store *packs.Store, h *tar.Header, f *replication.File)
 			h.PAXRecords = map[string]string{tarcopy.RecordLink: first}
 		}
 	}
+
+	parts := sparsetar.BlockParts(f.Size, f.BlockSize(), func(i int) bool {
+		_, hasData := f.BlockSum(i)
+		return hasData
+	})
+	if sparsetar.DataBytes(parts) < f.Size {
+		return w.addSparse(store, h, f, parts)
+	}
+
 	if err := w.out.WriteHeader(h); err != nil {
 		return err
 	}
+	return w.writeParts(w.out, store, h, f, parts)
+}
 
-	for i := range f.Blocks() {
-		data, err := w.block(store, f, i)
-		if err != nil {
-			return fmt.Errorf("%s: %w", disk.QuotePath(h.Name), err)
-		}
-		if _, err := w.out.Write(data); err != nil {
-			return err
+// addSparse writes a file without its holes, which package tar cannot do.
+func (w *packer) addSparse(store *packs.Store, h *tar.Header, f *replication.File, parts []sparsetar.Part) error {
+	if err := w.out.Flush(); err != nil {
+		return err
+	}
+	stored, err := sparsetar.WriteHeader(w.raw, h, parts, false)
+	if err != nil {
+		return err
+	}
+	if err := w.writeParts(w.raw, store, h, f, parts); err != nil {
+		return err
+	}
+
+	_, err = w.raw.Write(make([]byte, sparsetar.Padding(stored)))
+	return err
+}
+
+func (w *packer) writeParts(out io.Writer, store *packs.Store, h *tar.Header, f *replication.File, parts []sparsetar.Part) error {
+	for _, p := range parts {
+		for offset := p.Offset; offset < p.Offset+p.Length; offset += f.BlockSize() {
+			data, err := w.block(store, f, int(offset/f.BlockSize()))
+			if err != nil {
+				return fmt.Errorf("%s: %w", disk.QuotePath(h.Name), err)
+			}
+			if _, err := out.Write(data); err != nil {
+				return err
+			}
 		}
 	}
 	return w.ctx.Err()

@@ -40,3 +40,19 @@ func Join(parts []Part, limit int) []Part {
 	}
 	return joined
 }
+
+// BlockParts returns at most MaxParts regions that cover a file's blocks with data.
+func BlockParts(size, blockSize int64, hasData func(block int) bool) []Part {
+	var parts []Part
+	for offset := int64(0); offset < size; offset += blockSize {
+		if !hasData(int(offset / blockSize)) {
+			continue
+		}
+
+		if n := len(parts); n == 0 || parts[n-1].Offset+parts[n-1].Length != offset {
+			parts = append(parts, Part{Offset: offset})
+		}
+		parts[len(parts)-1].Length += min(blockSize, size-offset)
+	}
+	return Join(parts, MaxParts)
+}

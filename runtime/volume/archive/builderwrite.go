@@ -209,7 +209,7 @@ func (a *blockArchive) file(f *replication.File, stored *storedFile) error {
 	if f.Mode&unix.S_IFMT != unix.S_IFREG || f.Link != "" {
 		return a.writeHeader(fileHeader(f))
 	}
-	parts := sparsetar.Join(blockParts(f, stored), sparsetar.MaxParts)
+	parts := sparsetar.BlockParts(f.Size, f.BlockSize(), stored.hasData)
 	a.result.Bytes += sparsetar.DataBytes(parts)
 	if err := a.writeFileHeader(f, stored, parts); err != nil {
 		return err
@@ -248,21 +248,6 @@ func (a *blockArchive) appendBlock(f *replication.File, stored *storedFile, offs
 		return blocks.Write(a.w, make([]byte, size))
 	}
 	return a.w.Append(stored.ids[i], int(size+sparsetar.Padding(size)))
-}
-
-// blockParts returns the regions of a file that are not blocks of zeros.
-func blockParts(f *replication.File, stored *storedFile) (parts []sparsetar.Part) {
-	for i := range f.Blocks() {
-		if !stored.hasData(i) {
-			continue
-		}
-		offset := int64(i) * f.BlockSize()
-		if n := len(parts); n == 0 || parts[n-1].Offset+parts[n-1].Length != offset {
-			parts = append(parts, sparsetar.Part{Offset: offset})
-		}
-		parts[len(parts)-1].Length += min(f.BlockSize(), f.Size-offset)
-	}
-	return parts
 }
 
 var entryTypes = map[uint32]byte{
