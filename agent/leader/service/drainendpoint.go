@@ -11,6 +11,7 @@ import (
 
 	"github.com/skein-dev/skein/agent/leader/controller"
 	"github.com/skein-dev/skein/agent/object"
+	"github.com/skein-dev/skein/agent/object/release"
 	"github.com/skein-dev/skein/consensus/state"
 )
 
@@ -64,6 +65,9 @@ func (w *Controller) DrainEndpoint(ctx context.Context, key state.Key, uid strin
 		}
 		if upToDate {
 			late = w.notAcked(index)
+			if len(late) == 0 && w.servesNoVisitors(key) {
+				return nil, nil
+			}
 			if len(late) == 0 {
 				return nil, sleep(ctx, drainDelay) // let packets in flight arrive
 			}
@@ -81,6 +85,21 @@ func (w *Controller) DrainEndpoint(ctx context.Context, key state.Key, uid strin
 		case <-poll.C:
 		}
 	}
+}
+
+// servesNoVisitors reports whether a Pod needs no drainDelay, because its Compose project holds all
+// requests for a trial, or is being deleted.
+func (w *Controller) servesNoVisitors(key state.Key) bool {
+	w.Cache.Lock()
+	p := w.Cache.Pods[key]
+	w.Cache.Unlock()
+	if p == nil || !release.InProject(key.Namespace, p.Labels) {
+		return false
+	}
+
+	has := func(kind string) bool { return len(w.Store.List(kind, key.Namespace, "")) > 0 }
+	isDeleted := !has(object.KindDeployment) && !has(object.KindDaemonSet)
+	return has(release.KindClosure) || isDeleted
 }
 
 // drainPoll is how often DrainEndpoint checks for lost nodes. No channel signals the loss of a
