@@ -129,6 +129,7 @@ func createClusterBackup(s *cmdutil.Session, c *cli.Context) error {
 				text = fmt.Sprintf("%s, %s added", bytesize.BinaryWithUnit(p.Size), text)
 			}
 			fmt.Fprintf(s.Stderr, "saved %s (%s)\n", textutil.Sanitize(p.String()), text)
+			bar.Describe("looking for changes")
 		}
 		opt.Waiting = func(reason string) {
 			bar.Reset()

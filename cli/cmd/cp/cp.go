@@ -22,6 +22,7 @@ import (
 	"github.com/skein-dev/skein/cli/internal/client"
 	"github.com/skein-dev/skein/cli/internal/clierr"
 	"github.com/skein-dev/skein/cli/internal/cmdutil"
+	"github.com/skein-dev/skein/cli/internal/output"
 	"github.com/skein-dev/skein/cli/internal/project/live"
 	"github.com/skein-dev/skein/cli/internal/resource"
 	"github.com/skein-dev/skein/cli/internal/target"
@@ -166,8 +167,11 @@ func copyIn(ctx context.Context, s *cmdutil.Session, cluster *client.Cluster, st
 	if err := stream.Send(&skeinv1.CopyInRequest{Start: start}); err != nil && !errors.Is(err, io.EOF) {
 		return err
 	}
-	out := bufio.NewWriterSize(archive.ChunkWriter{Stream: stream}, archive.ChunkSize)
-	p := &archive.Packer{Warn: s.WarnSkipped}
+
+	bar := s.NewBar("copying")
+	defer bar.Clear()
+	out := bufio.NewWriterSize(io.MultiWriter(archive.ChunkWriter{Stream: stream}, bar.Counter(0)), archive.ChunkSize)
+	p := &archive.Packer{Warn: warnBelow(s, bar)}
 	if from == "-" {
 		_, err = io.Copy(out, s.Stdin)
 	} else {
@@ -177,6 +181,7 @@ func copyIn(ctx context.Context, s *cmdutil.Session, cluster *client.Cluster, st
 		return err
 	}
 	resp, err := stream.CloseAndReceive()
+	bar.Clear()
 	if err != nil {
 		return err
 	}
@@ -187,6 +192,14 @@ func copyIn(ctx context.Context, s *cmdutil.Session, cluster *client.Cluster, st
 		return nil
 	}
 	return reportCopy(s, p.Files-len(resp.GetNotices()), p.Dangling)
+}
+
+// warnBelow returns a function that reports a skipped file, after it has erased the bar.
+func warnBelow(s *cmdutil.Session, bar *output.Bar) func(string) {
+	return func(notice string) {
+		bar.Clear()
+		s.WarnSkipped(notice)
+	}
 }
 
 // reportCopy reports dangling symbolic links, and returns an error if every file was skipped.
@@ -218,7 +231,7 @@ func copyOut(ctx context.Context, s *cmdutil.Session, cluster *client.Cluster, r
 // receiveFiles extracts the archive of the remote path from to the local path to. If that is "-", it
 // writes the archive to stdout.
 func receiveFiles(s *cmdutil.Session, stream archive.Stream, from, to string) error {
-	tar := &archive.StreamReader{Session: s, Stream: stream}
+	tar := &archive.StreamReader{Warn: s.WarnSkipped, Stream: stream}
 	if to == "-" {
 		if err := archive.RestoreHardLinks(s.Stdout, tar); err != nil {
 			return err
@@ -230,7 +243,11 @@ func receiveFiles(s *cmdutil.Session, stream archive.Stream, from, to string) er
 		return err
 	}
 	_, statErr := os.Stat(to)
-	files, dangling, err := archive.Unpack(tar, from, filepath.Clean(to), s.WarnSkipped)
+
+	bar := s.NewBar("copying")
+	tar.Warn = warnBelow(s, bar)
+	files, dangling, err := archive.Unpack(io.TeeReader(tar, bar.Counter(0)), from, filepath.Clean(to), tar.Warn)
+	bar.Clear()
 	if err != nil {
 		return err
 	}

@@ -155,7 +155,10 @@ func removeImages(s *cmdutil.Session, c *cli.Context) error {
 		return err
 	}
 	for _, ref := range c.Args().Slice() {
+		bar := s.NewBar(ref)
+		bar.Describe("removing")
 		resp, err := cluster.RemoveImage(c.Context, &skeinv1.RemoveImageRequest{Reference: ref, Namespace: cluster.Namespace, Force: c.Bool("force")})
+		bar.Clear()
 		if err != nil {
 			return err
 		}

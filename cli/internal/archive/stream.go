@@ -5,7 +5,6 @@ import (
 	"io"
 
 	"github.com/skein-dev/skein/cli/internal/client"
-	"github.com/skein-dev/skein/cli/internal/cmdutil"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 	"github.com/skein-dev/skein/proto/skein/v1/skeinv1connect"
 )
@@ -35,9 +34,9 @@ type Stream interface {
 
 // StreamReader reads a tar archive from a Stream.
 type StreamReader struct {
-	Session *cmdutil.Session
-	Stream  Stream
-	rest    []byte
+	Warn   func(notice string) // reports a file that was skipped
+	Stream Stream
+	rest   []byte
 }
 
 // Peek returns the next unread chunk without consuming it, blocking until one arrives.
@@ -51,7 +50,7 @@ func (t *StreamReader) Peek() ([]byte, error) {
 			return nil, err
 		}
 		if msg.GetNotice() != "" {
-			t.Session.WarnSkipped(msg.GetNotice())
+			t.Warn(msg.GetNotice())
 		}
 		t.rest = msg.GetChunk()
 	}

@@ -2,55 +2,65 @@ package output
 
 import (
 	"fmt"
-	"maps"
-	"slices"
 	"time"
 
 	"github.com/skein-dev/skein/cli/internal/textutil"
 )
 
-// minLogInterval is the time from which an operation shows its progress without a terminal. The
-// interval grows to a tenth of the time so far, so that an hour takes about 65 lines.
+// minLogInterval is for how long a Progress without a terminal prints nothing while it has a subject.
+// The interval grows to a tenth of the time so far, so that an hour takes about 65 lines.
 const minLogInterval = 2 * time.Second
 
-// A periodicLog holds the lines of a Progress that are not due yet. Progress.mu guards it.
+// A periodicLog times the lines that stand for the summary of a terminal. Progress.mu guards it.
 type periodicLog struct {
-	pending map[string]string // the latest line, by subject
 	started time.Time
-	timer   *time.Timer // nil while no line is pending
+	timer   *time.Timer // nil while there is no subject
 }
 
-// cancel discards the pending line of a subject.
-func (l *periodicLog) cancel(subject string) {
-	delete(l.pending, subject)
-	if len(l.pending) == 0 && l.timer != nil {
+func (l *periodicLog) interval() time.Duration { return max(minLogInterval, time.Since(l.started)/10) }
+
+// postpone restarts the interval after another line.
+func (l *periodicLog) postpone() {
+	if l.timer != nil {
+		l.timer.Reset(l.interval())
+	}
+}
+
+// scheduleLog runs the timer for as long as there is something to show. The caller holds p.mu.
+func (p *Progress) scheduleLog() {
+	l := &p.log
+	isActive := len(p.order) > 0 || len(p.pullLines) > 0
+	switch {
+	case isActive && l.timer == nil:
+		if l.started.IsZero() {
+			l.started = time.Now()
+		}
+		l.timer = time.AfterFunc(l.interval(), p.logSummary)
+	case !isActive && l.timer != nil:
 		l.timer.Stop()
 		l.timer = nil
 	}
 }
 
-// logLater replaces the pending line of a subject. The caller holds p.mu.
-func (p *Progress) logLater(subject, line string) {
-	l := &p.log
-	l.pending[subject] = line
-	if l.timer != nil {
-		return
-	}
-
-	if l.started.IsZero() {
-		l.started = time.Now()
-	}
-	l.timer = time.AfterFunc(max(minLogInterval, time.Since(l.started)/10), p.logPending)
-}
-
-func (p *Progress) logPending() {
+// logSummary prints the first line of what a terminal would show. A pull explains a wait best.
+func (p *Progress) logSummary() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 
-	// Several subjects may wait for the same pull.
-	for _, line := range slices.Compact(slices.Sorted(maps.Values(p.log.pending))) {
-		fmt.Fprintln(p.w, textutil.Sanitize(line))
+	lines := p.activePullLines()
+	if len(lines) == 0 {
+		for _, subject := range p.order {
+			lines = append(lines, subject+": "+p.summaries[subject])
+		}
 	}
-	clear(p.log.pending)
-	p.log.timer = nil
+	if len(lines) == 0 {
+		return // the timer was stopped too late
+	}
+
+	text := lines[0]
+	if len(lines) > 1 {
+		text += fmt.Sprintf(", and %d more", len(lines)-1)
+	}
+	fmt.Fprintf(p.w, "%s (after %v)\n", textutil.Sanitize(text), time.Since(p.log.started).Round(time.Second))
+	p.log.postpone()
 }

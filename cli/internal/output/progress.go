@@ -12,7 +12,8 @@ import (
 )
 
 // Progress displays the progress of a change. On a terminal, it redraws a summary line and one line
-// per image pull below the permanent output. Without a terminal, it prints one line per update.
+// per image pull below the permanent output. Without a terminal, it prints one line per update,
+// and repeats the summary during a long silence.
 // Several concurrent waits may share one Progress.
 type Progress struct {
 	w       io.Writer
@@ -26,14 +27,13 @@ type Progress struct {
 	pullLines map[string][]string // image pull lines per subject
 	pulls     map[string]bool     // pulls shown as in progress, by node and image
 	drawn     int                 // number of lines to erase
-	log       periodicLog         // used without a terminal
+	log       periodicLog
 }
 
 func NewProgress(w io.Writer, live bool, columns func() int) *Progress {
 	return &Progress{
 		w: w, live: live, columns: columns, summaries: map[string]string{}, last: map[string]string{},
 		pullLines: map[string][]string{}, pulls: map[string]bool{},
-		log: periodicLog{pending: map[string]string{}},
 	}
 }
 
@@ -42,14 +42,21 @@ func (p *Progress) Update(subject, line, summary string) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	line, summary = textutil.Sanitize(strings.TrimRight(line, "\n")), textutil.Sanitize(summary)
-	if !p.live {
-		if line == "" {
-			line = summary
-		}
-		p.log.cancel(subject)
-		p.print(subject, line)
-		return
+	if !p.live && line == "" {
+		line = summary
 	}
+	p.update(subject, line, summary)
+}
+
+// UpdateLive shows a summary that changes too often for a log. Without a terminal, it is printed only
+// during a long silence.
+func (p *Progress) UpdateLive(subject, summary string) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.update(subject, "", textutil.Sanitize(summary))
+}
+
+func (p *Progress) update(subject, line, summary string) {
 	p.erase()
 	p.print(subject, line)
 	if summary != "" {
@@ -59,19 +66,6 @@ func (p *Progress) Update(subject, line, summary string) {
 		p.summaries[subject] = summary
 	}
 	p.draw()
-}
-
-// UpdateLive shows a summary that changes too often for a log. Without a terminal, only the latest
-// one is printed, once it is due. The caller must call Done.
-func (p *Progress) UpdateLive(subject, summary string) {
-	if p.live {
-		p.Update(subject, "", summary)
-		return
-	}
-
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	p.logLater(subject, subject+": "+summary)
 }
 
 // HasShown reports whether a line or a summary has been shown for subject.
@@ -86,7 +80,6 @@ func (p *Progress) Done(subject, last string) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.erase()
-	p.log.cancel(subject)
 	p.print(subject, last)
 	delete(p.summaries, subject)
 	delete(p.pullLines, subject)
@@ -103,6 +96,7 @@ func (p *Progress) print(subject, line string) {
 		line = subject + ": " + line // lines about a Pod already start with its name
 	}
 	fmt.Fprintln(p.w, strings.ReplaceAll(textutil.Sanitize(line), "\n", "\n  "))
+	p.log.postpone()
 }
 
 func (p *Progress) erase() {
@@ -116,6 +110,7 @@ func (p *Progress) erase() {
 
 func (p *Progress) draw() {
 	if !p.live {
+		p.scheduleLog()
 		return
 	}
 	// Leave the last column empty: a full line would wrap, which \r cannot undo.

@@ -15,8 +15,8 @@ import (
 const maxPullLines = 8
 
 // UpdatePulls shows the progress of the image pulls that subject is waiting for. On a terminal,
-// each pull has a line that is redrawn. Without a terminal, a line is printed when the pull starts,
-// and periodically while it lasts. Each completed pull is reported once.
+// each pull has a line that is redrawn. Without a terminal, a line is printed when the pull starts.
+// Each completed pull is reported once.
 func (p *Progress) UpdatePulls(subject string, pulls []*skeinv1.ImagePull) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -41,12 +41,8 @@ func (p *Progress) UpdatePulls(subject string, pulls []*skeinv1.ImagePull) {
 	}
 
 	p.pullLines[subject] = lines
-	switch {
-	case len(lines) == 0:
+	if len(lines) == 0 {
 		delete(p.pullLines, subject)
-		p.log.cancel(subject)
-	case !p.live:
-		p.logLater(subject, strings.Join(lines, "; "))
 	}
 	p.draw()
 }

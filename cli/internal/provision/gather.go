@@ -180,7 +180,7 @@ func (r *runner) upload(ctx context.Context, h *host, script string, in io.Reade
 // stallTimeout leaves a slow link the time to empty ssh's buffer, which holds about 2 MB.
 const stallTimeout = 5 * time.Minute
 
-// uploadProgress counts the bytes written to it, and shows the percentage on a terminal.
+// uploadProgress counts the bytes written to it, and shows the percentage.
 type uploadProgress struct {
 	runner      *runner
 	host        *host
@@ -192,8 +192,8 @@ func (u *uploadProgress) Write(p []byte) (int, error) {
 	u.stall.Reset(stallTimeout)
 	before := u.done * 100 / u.total
 	u.done += int64(len(p))
-	if percent := u.done * 100 / u.total; percent != before && u.runner.session.ErrTTY {
-		u.runner.status(u.host, fmt.Sprintf("uploading %d%%", percent))
+	if percent := u.done * 100 / u.total; percent != before {
+		u.runner.progress.UpdateLive(u.host.label, fmt.Sprintf("uploading %d%%", percent))
 	}
 	return len(p), nil
 }

@@ -163,7 +163,7 @@ func (v *Setup) readFiles(ctx context.Context, pod *skeinv1.ObjectRef, container
 		return err
 	}
 	defer func() { _ = stream.Close() }() // Receive has returned any error
-	data := &archive.StreamReader{Session: v.Session, Stream: stream}
+	data := &archive.StreamReader{Warn: v.WarnSkipped, Stream: stream}
 	for in := tar.NewReader(data); ; {
 		h, err := in.Next()
 		if archive.IsCleanEOF(err) {
