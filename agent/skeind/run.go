@@ -1,7 +1,6 @@
 package main
 
 import (
-	"context"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -10,7 +9,6 @@ import (
 	"os"
 	"os/signal"
 	"path/filepath"
-	"runtime/debug"
 	"slices"
 	"strconv"
 	"strings"
@@ -25,7 +23,6 @@ import (
 	"github.com/skein-dev/skein/agent/cluster/bootstrap"
 	"github.com/skein-dev/skein/agent/lab"
 	"github.com/skein-dev/skein/agent/node/imagegc"
-	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/networking"
 	"github.com/skein-dev/skein/agent/skeind/payload"
 	"github.com/skein-dev/skein/internal/storage/atomicfile"
@@ -217,10 +214,6 @@ func raisePriority(log *slog.Logger) {
 	}
 }
 
-// gcPercent is the agent's GOGC. It is lower than Go's default because the agent shares the
-// node's memory with its Pods.
-const gcPercent = 40
-
 func agentCommand() *cli.Command {
 	return &cli.Command{
 		Name: agentName, Hidden: true, Flags: runFlags(),
@@ -250,22 +243,9 @@ func agentCommand() *cli.Command {
 			cfg.RuncVersion = programs.RuncVersion
 			cfg.PauseProgram = programs.Shim
 			cfg.Demo = programs.Demo
-			debug.SetGCPercent(gcPercent)
-			go expireDecoded(c.Context)
+			go manageMemory(c.Context)
 			return agent.Run(c.Context, cfg)
 		},
-	}
-}
-
-// expireDecoded frees the decoded objects that the process has not read for a minute or two.
-func expireDecoded(ctx context.Context) {
-	for {
-		select {
-		case <-ctx.Done():
-			return
-		case <-time.After(time.Minute):
-			object.ExpireDecoded()
-		}
 	}
 }
 
