@@ -26,15 +26,21 @@ import (
 //   - One of the names does not exist in the project.
 //   - A name has the form KIND/NAME, and one of the names also exists in the default namespace.
 //
-// If a name exists in both namespaces, it prints which namespace is used.
+// If a name exists in both namespaces, and the default one has Pods, it prints which namespace is used.
 func EnterProject(s *cmdutil.Session, c *cli.Context, cluster *client.Cluster, names ...string) {
 	project, err := projectflags.ProjectName(s, c) // commands that need the Compose file report its errors
 	if err != nil || project == "" || project == cluster.Namespace || !hasAll(c.Context, cluster, project, names) {
 		return
 	}
 	defaultNamespace := cluster.Namespace
+	hasKind := slices.ContainsFunc(names, func(name string) bool { return strings.Contains(name, "/") })
+	if !hasKind && lacksPods(c.Context, cluster) { // saves a dozen lookups for each name
+		cluster.Namespace = project
+		return
+	}
+
 	ambiguous := slices.DeleteFunc(slices.Clone(names), func(name string) bool { return !hasAll(c.Context, cluster, defaultNamespace, []string{name}) })
-	if len(ambiguous) == 0 || !slices.ContainsFunc(names, func(name string) bool { return strings.Contains(name, "/") }) {
+	if len(ambiguous) == 0 || !hasKind {
 		cluster.Namespace = project
 	}
 	if len(ambiguous) > 0 {
@@ -168,9 +174,20 @@ func BareNames(args []string) bool {
 // hasAll reports whether a namespace has a Pod or workload for every name.
 func hasAll(ctx context.Context, cluster *client.Cluster, namespace string, names []string) bool {
 	return !slices.ContainsFunc(names, func(name string) bool {
+		service := &skeinv1.ObjectRef{Kind: "deployment", Namespace: namespace, Name: name}
+		if !strings.Contains(name, "/") && resource.Exists(ctx, cluster, service) { // the usual case
+			return false
+		}
+
 		ref, _ := live.ContainerRef(ctx, cluster, namespace, name)
 		return !resource.Exists(ctx, cluster, ref)
 	})
+}
+
+// lacksPods reports whether the current namespace definitely has no Pod.
+func lacksPods(ctx context.Context, cluster *client.Cluster) bool {
+	resp, err := cluster.Get(ctx, &skeinv1.GetRequest{Kind: "pods", Namespace: cluster.Namespace})
+	return err == nil && len(resp.GetTable().GetRows()) == 0
 }
 
 // noteNamespace prints which of two namespaces was used, and how to select the other.
