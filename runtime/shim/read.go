@@ -35,7 +35,7 @@ type ReadOptions struct {
 func (d Dir) ReadLog(ctx context.Context, id string, opt ReadOptions, each func(Line) error) error {
 	r := &reader{ctx: ctx, dir: d.LogDir(id), since: opt.Since}
 	defer r.close()
-	closed, err := r.watchUnlessClosed()
+	closed, err := r.begin(opt.Follow)
 	if err != nil {
 		return err
 	}
@@ -80,7 +80,7 @@ type frameFunc func(stream byte, t time.Time, data []byte) error
 func (d Dir) FollowLog(ctx context.Context, id string, from LogStart, each func(stream byte, t time.Time, data []byte) error) error {
 	r := &reader{ctx: ctx, dir: d.LogDir(id)}
 	defer r.close()
-	closed, err := r.watchUnlessClosed()
+	closed, err := r.begin(true)
 	if err != nil {
 		return err
 	}
@@ -133,17 +133,21 @@ type reader struct {
 	ctx      context.Context
 	dir      string
 	since    time.Time
-	watch    *Watch // nil if the log was closed from the start
+	watch    *Watch // nil if the log is not followed, or was closed from the start
 	current  cursor // cursor in the newer file
 	progress progress
 }
 
-// watchUnlessClosed reports whether the log is complete, and watches it if not. Closing a watch takes
-// about 10 ms, and the agent reads the log of every container that exits.
-func (r *reader) watchUnlessClosed() (closed bool, err error) {
+// begin reports whether the log is complete. It watches the log only if that is needed to follow it,
+// because closing a watch takes about 10 ms.
+func (r *reader) begin(follow bool) (closed bool, err error) {
 	marker := filepath.Join(r.dir, ClosedFile)
 	if exists(marker) {
 		return true, nil
+	}
+	if !follow {
+		_, err := os.Stat(r.dir)
+		return false, err
 	}
 
 	r.watch, err = NewWatch(r.dir, watchMask)
