@@ -78,7 +78,7 @@ func (d *dailyBench) measureServer(projects int) error {
 	}
 	d.projects = projects - 1
 
-	return errors.Join(d.measureScene(scene), d.measurePages(scene.name))
+	return errors.Join(d.measureScene(scene), d.measureOutages(scene.name), d.measurePages(scene.name))
 }
 
 // measureCreation compares the times that new servers need for few and for many projects.

@@ -6,12 +6,11 @@ import (
 	"fmt"
 	"os"
 	"os/exec"
-	"slices"
 	"strings"
 	"time"
 )
 
-// maxSilence is how long a command may run without any output, with some room for the first line.
+// maxSilence is how long a command may run without any output, with some room for its start.
 const maxSilence = 2500 * time.Millisecond
 
 // A dailyScene is a project, and the commands that a user runs in its directory.
@@ -129,9 +128,7 @@ func (d *dailyBench) runStep(system *dailySystem, scene dailyScene, step dailySt
 func (s stepSamples) figure(scene dailyScene, step dailyStep) figure {
 	var notes []string
 	if len(s.docker) > 0 {
-		other := median(slices.Clone(s.docker))
-		ratio := median(slices.Clone(s.skein)) / other
-		notes = append(notes, fmt.Sprintf("%s × Docker's %s ms", number(ratio), number(other)))
+		notes = append(notes, relativeToDocker(s.skein, s.docker))
 	}
 	if s.silence > maxSilence {
 		notes = append(notes, "silent for "+number(seconds(s.silence))+" s")

@@ -8,6 +8,8 @@ import (
 	"path/filepath"
 	"strings"
 	"time"
+
+	"github.com/skein-dev/skein/agent/lab/place"
 )
 
 // A dailySystem runs the commands of skein or of Docker.
@@ -15,6 +17,7 @@ type dailySystem struct {
 	dir       string            // has a directory for each project
 	programs  map[string]string // absolute paths, by the first word of a command
 	env       []string
+	site      visitedSite            // of siteProject
 	commandOf func(dailyStep) string // is empty if the system has no such command
 }
 
@@ -37,6 +40,7 @@ func (d *dailyBench) startSkein() (stop func(), _ error) {
 		dir:       filepath.Join(d.dir, "skein"),
 		programs:  map[string]string{"skein": cli},
 		env:       d.lab.env,
+		site:      visitedSite{from: place.Node(d.lab.name, "switch"), url: "http://" + releaseAddress + ":" + sitePort},
 		commandOf: func(step dailyStep) string { return step.skein },
 	}
 	return d.lab.down, nil
@@ -51,7 +55,9 @@ func (d *dailyBench) startDocker() (stop func(), _ error) {
 	if err != nil {
 		return nil, err
 	}
-	engine, err := startDockerServer(d.ctx, "dailydocker", d.toolbox)
+
+	const name = "dailydocker"
+	engine, err := startDockerServer(d.ctx, name, d.toolbox)
 	if err != nil {
 		return nil, err
 	}
@@ -60,6 +66,7 @@ func (d *dailyBench) startDocker() (stop func(), _ error) {
 		dir:       filepath.Join(d.dir, "docker"),
 		programs:  map[string]string{"docker": cli, "docker-compose": compose},
 		env:       dockerClientEnv(engine.dataDir()),
+		site:      visitedSite{from: place.Node(name, serverNode), url: "http://" + dockerAddress(serverNode) + ":" + sitePort},
 		commandOf: func(step dailyStep) string { return step.docker },
 	}
 	return engine.down, nil

@@ -2,12 +2,9 @@ package main
 
 import (
 	"context"
-	"errors"
 	"fmt"
-	"net/http"
 	"os"
 	"path/filepath"
-	"sync"
 	"time"
 
 	"github.com/skein-dev/skein/agent/lab/place"
@@ -99,54 +96,7 @@ func (l *lab) onHost(script, stdin string) error {
 }
 
 // outageOf runs a command in the project's directory, and returns the longest time without a page.
-func (l *lab) outageOf(command string) (longest time.Duration, _ error) {
-	client := place.Node(l.name, "workstation").Client(false)
-	client.Timeout = 100 * time.Millisecond // a dropped SYN would be repeated only after a second
-	responds := func() (bool, error) {
-		response, err := client.Get(moveSite)
-		if err != nil {
-			return false, err
-		}
-		defer response.Body.Close()
-		return response.StatusCode == http.StatusOK, nil
-	}
-	if err := pollUntil(l.ctx, "reach the site", responds); err != nil {
-		return 0, err
-	}
-
-	var commandErr error
-	done := make(chan struct{})
-	var running sync.WaitGroup
-	defer running.Wait()
-	running.Go(func() {
-		defer close(done)
-		commandErr = l.onHost("cd /srv/site; "+command, "")
-	})
-
-	const interval, limit = 10 * time.Millisecond, 5 * time.Minute
-	for last := time.Now(); time.Since(last) < limit; time.Sleep(interval) {
-		hasExited := isClosed(done)
-		if hasExited && commandErr != nil {
-			return 0, commandErr
-		}
-		if ok, _ := responds(); !ok {
-			continue
-		}
-
-		longest = max(longest, time.Since(last))
-		last = time.Now()
-		if hasExited {
-			return longest, nil
-		}
-	}
-	return 0, errors.New("the site does not respond after " + command)
-}
-
-func isClosed(c <-chan struct{}) bool {
-	select {
-	case <-c:
-		return true
-	default:
-		return false
-	}
+func (l *lab) outageOf(command string) (time.Duration, error) {
+	site := visitedSite{from: place.Node(l.name, "workstation"), url: moveSite}
+	return site.outageDuring(l.ctx, func() error { return l.onHost("cd /srv/site; "+command, "") })
 }
