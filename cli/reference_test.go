@@ -144,7 +144,8 @@ Flags can appear before or after arguments, and everything after ~--~ is passed 
 Data is written to standard output. Progress, warnings and hints are written to standard error.
 Color is used only on a terminal, and ~NO_COLOR~ disables it.
 
-Commands that make a change wait until it has taken effect, and show the progress of image pulls.
+Commands that make a change wait until it has taken effect. Without a terminal, a wait or a transfer prints its state
+after two seconds of silence, and less often as it goes on.
 
 ## Selecting a cluster
 
