@@ -99,6 +99,24 @@ func (c *Cluster) unready(m *Machine) string {
 	return ""
 }
 
+// The observers' reports must reach the new leader as soon as it is elected.
+func TestLeaderIsDeclaredLostSoonAfterElection(t *testing.T) {
+	t.Parallel()
+	withExclusive(t, func(c *Cluster, _ *Machine) {
+		old := c.leader()
+		c.PowerOff(old)
+		c.within(5*time.Second, "there is a new leader", func() string {
+			if next := c.leader(); next == nil || next == old {
+				return "there is none"
+			}
+			return ""
+		})
+
+		// That covers two verifications, and the next check.
+		c.within(500*time.Millisecond+checkInterval, old.Name+" is not ready", func() string { return c.unready(old) })
+	})
+}
+
 // A dead link to the leader must be detected even though other nodes still reach the node.
 func TestRescheduleAfterLeaderLinkFailure(t *testing.T) {
 	t.Parallel()

@@ -82,3 +82,24 @@ func TestLogQueueBackpressure(t *testing.T) {
 		wg.Wait()
 	})
 }
+
+func TestLogQueueSendsBacklogWithoutDelay(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		q := newLogQueue()
+		q.Begin()
+		go func() {
+			for range 100 {
+				q.Put(&skeinv1.LogsResponse{Line: make([]byte, maxQueued)})
+			}
+			q.End(nil)
+		}()
+
+		ctx, cancel := context.WithCancel(t.Context())
+		defer cancel()
+		start := time.Now()
+		err := q.Send(ctx, cancel, true, func(*skeinv1.LogsResponse) error { return nil })
+		if err != nil || time.Since(start) != 0 {
+			t.Errorf("Send returned %v after %v, want no error and no delay", err, time.Since(start))
+		}
+	})
+}

@@ -96,7 +96,7 @@ func TestCacheSizeIsLimited(t *testing.T) {
 func TestDecodeCopiesKindsWithoutGeneratedCode(t *testing.T) {
 	row := &state.Row{
 		Key:  state.Key{Kind: KindVolumeState, Name: "pv"},
-		Body: []byte(`{"metadata":{"name":"pv"},"group":["pv"],"replicas":[{"node":"n1"}]}`),
+		Body: []byte(`{"metadata":{"name":"pv"},"group":["pv"],"copies":[{"node":"n1"}]}`),
 	}
 	first, err := Decode[storage.VolumeState](row)
 	if err != nil {

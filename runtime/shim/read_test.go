@@ -238,7 +238,7 @@ func TestClosedLogIsNotWatched(t *testing.T) {
 
 	for _, wantClosed := range []bool{false, true} {
 		r := &reader{dir: d.LogDir("c")}
-		closed, err := r.watchUnlessClosed()
+		closed, err := r.begin(true)
 		watched := r.watch != nil
 		r.close()
 		if err != nil || closed != wantClosed || watched == wantClosed {

@@ -1,49 +1,47 @@
-package service_test
+package service
 
 import (
 	"testing"
 	"testing/synctest"
 	"time"
 
-	corev1 "k8s.io/api/core/v1"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-
-	"github.com/skein-dev/skein/agent/leader/controller"
-	"github.com/skein-dev/skein/agent/leader/leadertest"
 	"github.com/skein-dev/skein/agent/object"
+	"github.com/skein-dev/skein/agent/object/release"
+	"github.com/skein-dev/skein/consensus/state"
+	logv1 "github.com/skein-dev/skein/proto/log/v1"
 )
 
-func TestDrainEndpointWithoutService(t *testing.T) {
-	leadertest.Run(t, []string{"n1", "n2"}, func(w *leadertest.World) {
-		w.CrashAgent("n2") // so that the Pod is not deleted during the test
-		deletedAt := controller.Stamp(time.Now())
-		p := &corev1.Pod{
-			ObjectMeta: metav1.ObjectMeta{Name: "alone", Namespace: "default", UID: "alone", DeletionTimestamp: &deletedAt},
-			Spec:       corev1.PodSpec{NodeName: "n2"}, Status: corev1.PodStatus{Phase: corev1.PodRunning, PodIP: "10.64.0.9"},
-		}
-		w.Put(p)
-		synctest.Wait()
-		start := time.Now()
-		late, err := w.Leader().DrainEndpoint(w.Ctx, object.KeyOf(p), "alone")
-		if took := time.Since(start); err != nil || late != nil || took > 50*time.Millisecond {
-			t.Errorf("DrainEndpoint took %v and returned %v, %v; want an immediate nil, nil", took, late, err)
-		}
-	})
-}
+func TestDrainDelayInProject(t *testing.T) {
+	tests := map[string]struct {
+		kinds []string // of the objects in the namespace
+		want  time.Duration
+	}{
+		"running":  {[]string{object.KindDeployment}, drainDelay},
+		"in trial": {[]string{object.KindDeployment, release.KindClosure}, 0},
+		"deleted":  {nil, 0},
+	}
+	for name, tt := range tests {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				l, key, writeSlices := withTerminatingPod(t)
+				l.Cache.Pods[key].Labels[release.LabelProject] = key.Namespace
+				var ops []*logv1.Op
+				for _, kind := range tt.kinds {
+					stored := state.Key{Kind: kind, Namespace: key.Namespace, Name: "web"}.Proto()
+					ops = append(ops, &logv1.Op{Key: stored, Change: &logv1.Op_Put{Put: &logv1.Object{Key: stored, Uid: kind}}})
+				}
+				if err := l.Store.Apply(1, &logv1.Txn{Ops: ops}); err != nil {
+					t.Fatal(err)
+				}
 
-func TestDrainEndpointOfUnreadyPodWithoutService(t *testing.T) {
-	leadertest.Run(t, []string{"n1", "n2"}, func(w *leadertest.World) {
-		w.CrashAgent("n2") // so that the Pod stays unready
-		p := &corev1.Pod{
-			ObjectMeta: metav1.ObjectMeta{Name: "alone", Namespace: "default", UID: "alone"},
-			Spec:       corev1.PodSpec{NodeName: "n2"}, Status: corev1.PodStatus{Phase: corev1.PodRunning, PodIP: "10.64.0.9"},
-		}
-		w.Put(p)
-		synctest.Wait()
-		start := time.Now()
-		late, err := w.Leader().DrainEndpoint(w.Ctx, object.KeyOf(p), "alone")
-		if took := time.Since(start); err != nil || late != nil || took > 50*time.Millisecond {
-			t.Errorf("DrainEndpoint took %v and returned %v, %v; want an immediate nil, nil", took, late, err)
-		}
-	})
+				index := writeSlices()
+				l.acks.Set("n1", index)
+				l.acks.Set("n2", index)
+				start := time.Now()
+				if _, err := l.DrainEndpoint(t.Context(), key, "uid-10.64.0.1"); err != nil || time.Since(start) != tt.want {
+					t.Errorf("DrainEndpoint returned %v after %v, want nil after %v", err, time.Since(start), tt.want)
+				}
+			})
+		})
+	}
 }
