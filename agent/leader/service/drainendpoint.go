@@ -98,8 +98,10 @@ func (w *Controller) servesNoVisitors(key state.Key) bool {
 	}
 
 	has := func(kind string) bool { return len(w.Store.List(kind, key.Namespace, "")) > 0 }
-	isDeleted := !has(object.KindDeployment) && !has(object.KindDaemonSet)
-	return has(release.KindClosure) || isDeleted
+	hasServices := slices.ContainsFunc(object.Kinds(), func(k object.Kind) bool {
+		return k.Name != object.KindPod && k.Pods.Serve == object.Yes && has(k.Name)
+	})
+	return has(release.KindClosure) || !hasServices
 }
 
 // drainPoll is how often DrainEndpoint checks for lost nodes. No channel signals the loss of a
