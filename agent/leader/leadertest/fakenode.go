@@ -125,7 +125,8 @@ func (w *World) PowerOff(name string) {
 			case <-time.After(wait):
 			}
 			for _, by := range w.observersOf(name)[:2] {
-				w.Leader().Suspect(by, &skeinv1.SuspectRequest{Node: name, SilentMs: time.Since(lastHeartbeat).Milliseconds()})
+				report := &skeinv1.SuspectRequest{Node: name, SilentMs: time.Since(lastHeartbeat).Milliseconds()}
+				_ = w.Leader().Suspect(by, report) // it is repeated
 			}
 		}
 	}()
