@@ -60,6 +60,7 @@ skein cp ./data@before-release-7:wiki.db wiki.db`,
 			"copy, and may leave incomplete files.",
 		Flags: []cli.Flag{
 			&cli.StringFlag{Name: "container", Aliases: []string{"c"}, Usage: "container `NAME` (default: the Compose service's, or else the first)"},
+			cmdutil.QuietFlag(),
 		},
 		Action: s.Action(runCopy),
 	}

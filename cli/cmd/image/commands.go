@@ -32,6 +32,7 @@ skein image pull nginx:1.27 --node n2`,
 			Flags: []cli.Flag{
 				&cli.StringSliceFlag{Name: "node", Usage: "pull to `NODE`; may be repeated"},
 				&cli.BoolFlag{Name: "all", Aliases: []string{"a"}, Usage: "pull to every ready node"},
+				cmdutil.QuietFlag(),
 			},
 			Action: s.Action(pullImage),
 		},
@@ -47,6 +48,7 @@ docker save app:v3 | skein image push app:v3 -f -`,
 			Flags: []cli.Flag{
 				&cli.StringFlag{Name: "file", Aliases: []string{"f"}, Usage: "read the image from `FILE`, or - for standard input"},
 				&cli.StringFlag{Name: "node", Usage: "store the image on `NODE` (default: any node)"},
+				cmdutil.QuietFlag(),
 			},
 			Action: s.Action(pushImage),
 		},
@@ -54,7 +56,10 @@ docker save app:v3 | skein image push app:v3 -f -`,
 			Name: "rm", ArgsUsage: "IMAGE...", Usage: "remove images from all nodes",
 			UsageText: `skein image rm web:v1
 skein image rm web:v1 --force  even if in use; running Pods are unaffected`,
-			Flags:  []cli.Flag{&cli.BoolFlag{Name: "force", Usage: "remove the image even if Pods or Deployments use it"}},
+			Flags: []cli.Flag{
+				&cli.BoolFlag{Name: "force", Usage: "remove the image even if Pods or Deployments use it"},
+				cmdutil.QuietFlag(),
+			},
 			Action: s.Action(removeImages),
 		},
 		{

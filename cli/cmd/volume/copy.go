@@ -24,6 +24,7 @@ func copyVolumeCommand(s *cmdutil.Session) *cli.Command {
 		UsageText: `skein volume copy data
 skein volume copy data && skein apply -f new.yaml  replicate before a change`,
 		Description: `Replicas are updated automatically every few minutes. "skein volume ls" shows their age.`,
+		Flags:       []cli.Flag{cmdutil.QuietFlag()},
 		Action:      s.Action(copyVolume),
 	}
 }

@@ -144,8 +144,13 @@ func WaitFlags() []cli.Flag {
 	return []cli.Flag{
 		&cli.BoolFlag{Name: "no-wait", Usage: "return as soon as the change is accepted"},
 		&cli.StringFlag{Name: "timeout", Value: DefaultWait, Usage: "stop waiting after `DURATION`; 0 waits forever"},
-		&cli.BoolFlag{Name: "quiet", Aliases: []string{"q"}, Usage: "print only the result, without progress"},
+		QuietFlag(),
 	}
+}
+
+// QuietFlag returns the flag of a command that shows progress.
+func QuietFlag() cli.Flag {
+	return &cli.BoolFlag{Name: "quiet", Aliases: []string{"q"}, Usage: "print only the result, without progress"}
 }
 
 // ParseDuration parses durations such as 90s, 5m, 2h30m and 30d. --timeout also accepts a plain

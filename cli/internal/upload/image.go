@@ -37,7 +37,7 @@ func PrintWarnings(s *cmdutil.Session, response *skeinv1.ImportImageResponse) {
 }
 
 // Storing describes the step after the upload of an image.
-const Storing = "the node is checking and storing the image"
+const Storing = "done; waiting for the node to verify and store the image"
 
 // maxListing limits the size of the index files that are sent inline with an archive's entry list.
 const maxListing = 4 << 20
@@ -126,7 +126,7 @@ func ImageArchive(s *cmdutil.Session, c *cli.Context, ref string) (file *os.File
 		_ = os.Remove(file.Name())
 	}
 
-	bar := s.NewBar("exporting the image")
+	bar := s.NewBar("copying the image to a temporary file")
 	defer bar.Clear()
 	counted := io.MultiWriter(file, bar.Counter(0))
 	if c.String("file") == "-" {
