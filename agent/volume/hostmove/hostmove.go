@@ -132,7 +132,7 @@ func (m Move) resetWorkDir() error {
 	if err := os.RemoveAll(m.workDir()); err != nil {
 		return err
 	}
-	if err := createHolder(m.Aside); err != nil {
+	if err := CreateHolder(inplace.HolderOf(m.Aside)); err != nil {
 		return err
 	}
 	if err := os.Mkdir(m.workDir(), 0o700); err != nil {
@@ -161,7 +161,7 @@ func (m Move) CancelExport() (displaced string, _ error) {
 	if err := rename(m.Aside, m.Path); err != nil {
 		return "", err
 	}
-	return displaced, removeEmptyHolder(m.Aside)
+	return displaced, RemoveEmptyHolder(inplace.HolderOf(m.Aside))
 }
 
 // Stage unpacks the archive of a volume beside the path.
@@ -218,69 +218,11 @@ func (m Move) CancelStage() error {
 	if err := os.RemoveAll(m.workDir()); err != nil {
 		return err
 	}
-	return removeEmptyHolder(m.Aside)
-}
-
-// createHolder creates the holder of an Aside, if it has one. It belongs to the owner of its parent.
-func createHolder(aside string) error {
-	holder := inplace.HolderOf(aside)
-	if holder == "" {
-		return nil
-	}
-	parent, err := os.OpenRoot(filepath.Dir(holder)) // the owner cannot redirect the writes with a link
-	if err != nil {
-		return err
-	}
-	defer func() { _ = parent.Close() }() // it only names the directory
-	info, err := parent.Stat(".")
-	if err != nil {
-		return err
-	}
-
-	name := filepath.Base(holder)
-	if err := parent.Mkdir(name, 0o755); err != nil && !errors.Is(err, fs.ErrExist) {
-		return err
-	}
-	ignore := filepath.Join(name, inplace.IgnoreFile)
-	if err := parent.RemoveAll(ignore); err != nil {
-		return err
-	}
-	file, err := parent.OpenFile(ignore, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o644)
-	if err != nil {
-		return err
-	}
-	defer file.Close()
-
-	owner := info.Sys().(*syscall.Stat_t)
-	_ = parent.Lchown(name, int(owner.Uid), int(owner.Gid)) // not every file system has owners
-	_ = file.Chown(int(owner.Uid), int(owner.Gid))
-	if _, err := file.WriteString("*\n"); err != nil {
-		return err
-	}
-	return errors.Join(file.Sync(), atomicfile.SyncDir(filepath.Dir(holder)))
-}
-
-// removeEmptyHolder removes the holder of an Aside if it has none of the user's files.
-func removeEmptyHolder(aside string) error {
-	holder := inplace.HolderOf(aside)
-	if holder == "" || exists(aside) {
-		return nil
-	}
-	if info, err := os.Lstat(holder); err != nil || !info.IsDir() {
-		return nil //nolint:nilerr // there is no holder
-	}
-
-	if err := os.RemoveAll(filepath.Join(holder, inplace.IgnoreFile)); err != nil {
-		return err
-	}
-	if err := unix.Rmdir(holder); err != nil && !errors.Is(err, unix.ENOTEMPTY) {
-		return &fs.PathError{Op: "rmdir", Path: holder, Err: err}
-	}
-	return nil
+	return RemoveEmptyHolder(inplace.HolderOf(m.Aside))
 }
 
 func renameAside(path, aside string) error {
-	if err := createHolder(aside); err != nil {
+	if err := CreateHolder(inplace.HolderOf(aside)); err != nil {
 		return err
 	}
 	return rename(path, aside)

@@ -37,7 +37,7 @@ func TestMountPoint(t *testing.T) {
 
 	h.restore([]Path{{Name: "data"}}, packed(t, "echo second >db"))
 	h.restore([]Path{{Name: "data"}}, packed(t, "echo third >db"))
-	h.wantFiles("data/.skein-replaced-STAMP/db=first data/.skein-replaced-20270108-120001/db=second data/db=third data/lost+found/1=old")
+	h.wantFiles("data/.skein-replaced-STAMP/data/db=first data/.skein-replaced-20270108-120001/data/db=second data/db=third data/lost+found/1=old")
 }
 
 func TestNestedDisk(t *testing.T) {
@@ -46,11 +46,11 @@ func TestNestedDisk(t *testing.T) {
 	h.sh("echo old >app/sub/media/photo")
 
 	h.restore([]Path{{Name: "app"}}, packed(t, "echo new >config; mkdir -p sub/media"))
-	h.wantFiles("app.replaced-STAMP/config=old app/config=new app/sub/media/photo=old")
+	h.wantFiles("app.replaced-STAMP/app/config=old app/config=new app/sub/media/photo=old")
 
 	h.sh("rm -r app.replaced-*")
 	h.restore([]Path{{Name: "app"}, {Name: "app/sub/media"}}, packed(t, "echo newer >config"), packed(t, "echo new >photo"))
-	h.wantFiles("app.replaced-STAMP/config=new app/config=newer app/sub/media/.skein-replaced-STAMP/photo=old app/sub/media/photo=new")
+	h.wantFiles("app.replaced-STAMP/app/config=new app/config=newer app/sub/media/.skein-replaced-STAMP/media/photo=old app/sub/media/photo=new")
 }
 
 func TestMountOverFilesOfTheBackupIsRefused(t *testing.T) {

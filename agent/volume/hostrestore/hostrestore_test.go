@@ -76,10 +76,11 @@ func (h *host) sh(script string) string {
 	return string(out)
 }
 
-// wantFiles compares the regular files outside the data directory with a list of NAME=CONTENT.
+// wantFiles compares the regular files outside the data directory with a list of NAME=CONTENT. It
+// omits the files that hide a holder from Git.
 func (h *host) wantFiles(want string) {
 	h.Helper()
-	got := h.sh(`find . -path ./skein -prune -o -type f -printf '%P\n' | LC_ALL=C sort | while read -r f; do echo "$f=$(cat "$f")"; done`)
+	got := h.sh(`find . -path ./skein -prune -o -type f ! -name .gitignore -printf '%P\n' | LC_ALL=C sort | while read -r f; do echo "$f=$(cat "$f")"; done`)
 	if diff := cmp.Diff(strings.Fields(strings.ReplaceAll(want, "STAMP", stamp)), strings.Fields(got)); diff != "" {
 		h.Errorf("files (-want +got):\n%s", diff)
 	}
@@ -181,18 +182,18 @@ func TestSwitch(t *testing.T) {
 		"a newer WAL": {
 			"mkdir data; echo old >data/db; echo old >data/db-wal",
 			Path{Name: "data"},
-			"data.replaced-STAMP/db=old data.replaced-STAMP/db-wal=old data/db=new data/sub/file=new",
+			"data.replaced-STAMP/data/db=old data.replaced-STAMP/data/db-wal=old data/db=new data/sub/file=new",
 		},
-		"a file in its place": {"echo old >data", Path{Name: "data"}, "data.replaced-STAMP=old data/db=new data/sub/file=new"},
+		"a file in its place": {"echo old >data", Path{Name: "data"}, "data.replaced-STAMP/data=old data/db=new data/sub/file=new"},
 		"excluded files": {
 			"mkdir -p data/sub data/logs; echo old | tee data/db data/sub/a.log data/sub/other data/logs/b.log",
 			Path{Name: "data", Exclude: []string{"*.log"}},
-			"data.replaced-STAMP/db=old data.replaced-STAMP/sub/other=old data/db=new data/logs/b.log=old data/sub/a.log=old data/sub/file=new",
+			"data.replaced-STAMP/data/db=old data.replaced-STAMP/data/sub/other=old data/db=new data/logs/b.log=old data/sub/a.log=old data/sub/file=new",
 		},
 		"a skipped directory": {
 			"mkdir -p data/sub/backups; echo old | tee data/sub/backups/pack data/sub/file",
 			Path{Name: "data", Skipped: []string{"data/sub/backups"}},
-			"data.replaced-STAMP/sub/file=old data/db=new data/sub/backups/pack=old data/sub/file=new",
+			"data.replaced-STAMP/data/sub/file=old data/db=new data/sub/backups/pack=old data/sub/file=new",
 		},
 		"an excluded file below what was a file": {
 			"mkdir -p data/db; echo old >data/db/a.log",
@@ -202,7 +203,7 @@ func TestSwitch(t *testing.T) {
 		"a link to another directory": {
 			"mkdir disk; mkdir disk/data; echo old >disk/data/db; ln -s disk/data data",
 			Path{Name: "data"},
-			"disk/data.replaced-STAMP/db=old disk/data/db=new disk/data/sub/file=new",
+			"disk/data.replaced-STAMP/data/db=old disk/data/db=new disk/data/sub/file=new",
 		},
 		"a link that leaves the path": {
 			"mkdir data outside; echo old | tee outside/file data/a.log; ln -s ../outside data/sub",
@@ -235,9 +236,25 @@ func TestSingleFileLeavesItsNeighbors(t *testing.T) {
 	h := newHost(t, "echo old | tee .env other")
 	replaced := h.restore([]Path{{Name: ".env", File: true}}, packed(t, "echo new >production.env"))
 
-	h.wantFiles(".env=new .env.replaced-STAMP=old other=old")
-	if diff := cmp.Diff([]Replacement{{h.root + "/.env", h.root + "/.env.replaced-" + stamp}}, replaced); diff != "" {
+	h.wantFiles(".env=new .env.replaced-STAMP/.env=old other=old")
+	if diff := cmp.Diff([]Replacement{{h.root + "/.env", h.root + "/.env.replaced-" + stamp + "/.env"}}, replaced); diff != "" {
 		t.Error(diff)
+	}
+}
+
+func TestGitIgnoresReplacedFiles(t *testing.T) {
+	h := newHost(t, `mkdir -p app/data; cd app; git init -q; echo old | tee .env data/db; printf '/.env\n/data\n' >.gitignore`)
+	h.restore(
+		[]Path{{Name: "app/.env", File: true}, {Name: "app/data"}, {Name: "app/.gitignore", File: true}},
+		packed(t, "echo new >.env"), packed(t, "echo new >db"), packed(t, `printf '/data\n/.env\n' >.gitignore`),
+	)
+
+	if got := h.sh("git -C app status --porcelain --untracked-files=all"); got != "?? .gitignore\n" {
+		t.Errorf("Git would add:\n%s", got)
+	}
+	got := h.sh("cd app; cat .env.replaced-*/.env data.replaced-*/data/db .gitignore.replaced-*/.gitignore.replaced")
+	if want := "old\nold\n/.env\n/data\n"; got != want {
+		t.Errorf("the previous files have %q, want %q", got, want)
 	}
 }
 
@@ -245,10 +262,10 @@ func TestNestedPaths(t *testing.T) {
 	const restored = "app/config=new app/media/photo=new"
 	for name, tt := range map[string]struct{ before, want string }{
 		"missing":    {"", restored},
-		"only outer": {"mkdir app; echo old >app/config", "app.replaced-STAMP/config=old " + restored},
+		"only outer": {"mkdir app; echo old >app/config", "app.replaced-STAMP/app/config=old " + restored},
 		"both": {
 			"mkdir -p app/media; echo old | tee app/config app/media/photo",
-			"app.replaced-STAMP/config=old app/config=new app/media.replaced-STAMP/photo=old app/media/photo=new",
+			"app.replaced-STAMP/app/config=old app/config=new app/media.replaced-STAMP/media/photo=old app/media/photo=new",
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -378,7 +395,7 @@ func TestDataDirectoryStays(t *testing.T) {
 	h := newHost(t, "mkdir -p srv/skein; echo old | tee srv/skein/log srv/file")
 	h.cfg.DataDir = h.root + "/srv/skein"
 	h.restore([]Path{{Name: "srv"}}, packed(t, "mkdir skein; echo new | tee file skein/log skein/key"))
-	h.wantFiles("srv.replaced-STAMP/file=old srv/file=new srv/skein/log=old")
+	h.wantFiles("srv.replaced-STAMP/srv/file=old srv/file=new srv/skein/log=old")
 }
 
 func TestRefusedArchivesChangeNothing(t *testing.T) {
@@ -446,10 +463,10 @@ func TestHoldCoversEveryNameOfThePath(t *testing.T) {
 
 func TestPowerCut(t *testing.T) {
 	const before = "mkdir data; echo old | tee data/a data/b data/c.log"
-	const switched = "data.replaced-STAMP/a=old data.replaced-STAMP/b=old data/a=new data/c.log=old data/d=new"
+	const switched = "data.replaced-STAMP/data/a=old data.replaced-STAMP/data/b=old data/a=new data/c.log=old data/d=new"
 	steps := []func(*host, *Session, *entry){
 		func(h *host, s *Session, _ *entry) { h.check(s.beginSwitch(true)) },
-		func(h *host, _ *Session, e *entry) { h.sh("mkdir " + e.Aside + "; mv data/a " + e.Aside) },
+		func(h *host, _ *Session, e *entry) { h.sh("mkdir -p " + e.Aside + "; mv data/a " + e.Aside) },
 		func(h *host, _ *Session, e *entry) { h.check(e.clear()) },
 		func(h *host, s *Session, _ *entry) { h.check(h.journal.advance(s.staged, placing)) },
 		func(h *host, _ *Session, e *entry) { h.sh("mv " + e.Work + "/data/a data") },
@@ -498,7 +515,7 @@ func TestInterruptedSwitchWaitsForItsDisk(t *testing.T) {
 	h.sh("rmdir disk; mv unmounted disk")
 	h.recover()
 	h.check(h.CheckMount(h.root + "/disk/data"))
-	h.wantFiles("disk/data.replaced-STAMP/db=old disk/data/db=new")
+	h.wantFiles("disk/data.replaced-STAMP/data/db=old disk/data/db=new")
 }
 
 func TestRestoreSupersedesASwitchWithoutItsCopy(t *testing.T) {
@@ -509,7 +526,7 @@ func TestRestoreSupersedesASwitchWithoutItsCopy(t *testing.T) {
 	h.boot()
 	h.restore([]Path{{Name: "data"}}, packed(t, "echo new >db"))
 	h.check(h.CheckMount(h.root + "/data"))
-	h.wantFiles("data.replaced-STAMP/db=old data/db=new")
+	h.wantFiles("data.replaced-STAMP/data/db=old data/db=new")
 }
 
 func TestLacksDisk(t *testing.T) {

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"io/fs"
 	"os"
+	"path"
 	"slices"
 
 	"github.com/skein-dev/skein/internal/storage/atomicfile"
@@ -41,7 +42,7 @@ type entry struct {
 	Work string `json:"work"`
 	// Disk is the mount point of that file system.
 	Disk string `json:"disk"`
-	// Aside receives the path's files.
+	// Aside receives the path's files. It is the only such name in its directory, which hides it from Git.
 	Aside    string `json:"aside,omitempty"`
 	HadFiles bool   `json:"hadFiles,omitempty"`
 
@@ -56,6 +57,9 @@ type entry struct {
 }
 
 func (e *entry) isSwitching() bool { return e.Phase == clearing || e.Phase == placing }
+
+// holder returns the directory of Aside; see hostmove.CreateHolder.
+func (e *entry) holder() string { return path.Dir(e.Aside) }
 
 func readJournal(file string) (*journal, error) {
 	j := &journal{file: file, Restored: map[string]string{}}

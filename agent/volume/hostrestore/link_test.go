@@ -30,7 +30,7 @@ func TestLinkIsRestored(t *testing.T) {
 		"a link to other files": {
 			before: "mkdir -p srv/a other; echo old >other/film; ln -s ../../other srv/a/media", link: "srv/a/media", target: "ROOT/mnt/media",
 			wantState: State{HasFiles: true},
-			wantLinks: "srv/a/media.replaced-STAMP=../../other srv/a/media=ROOT/mnt/media", wantFiles: "mnt/media/film=new other/film=old",
+			wantLinks: "srv/a/media.replaced-STAMP/media=../../other srv/a/media=ROOT/mnt/media", wantFiles: "mnt/media/film=new other/film=old",
 		},
 		"a directory with other users' files above the project's path": {
 			before: "mkdir -p home/ben; echo old >home/ben/mail", link: "home", target: "mnt", rest: "media",

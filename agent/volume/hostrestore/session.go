@@ -413,7 +413,7 @@ func (s *Session) beginSwitch(replace bool) error {
 	}
 	for _, e := range s.staged {
 		for _, other := range s.staged {
-			e.keep(other.Aside, e.Path)
+			e.keep(other.holder(), e.Path)
 		}
 	}
 
@@ -453,14 +453,19 @@ func isLink(name string) bool {
 
 // chooseAside returns an unused name for the path's files.
 func (e *entry) chooseAside(now time.Time) string {
+	name := path.Base(e.Path)
+	if name == inplace.IgnoreFile { // the holder has its own
+		name += ".replaced"
+	}
+
 	for ; ; now = now.Add(time.Second) {
 		stamp := now.UTC().Format("20060102-150405")
-		aside := path.Join(path.Dir(e.Path), withSuffix(path.Base(e.Path), ".replaced-"+stamp))
+		holder := path.Join(path.Dir(e.Path), withSuffix(path.Base(e.Path), ".replaced-"+stamp))
 		if inplace.Within(e.Work, e.Path) {
-			aside = path.Join(e.Path, asidePrefix+stamp)
+			holder = path.Join(e.Path, asidePrefix+stamp)
 		}
-		if unix.Lstat(aside, new(unix.Stat_t)) != nil {
-			return aside
+		if unix.Lstat(holder, new(unix.Stat_t)) != nil {
+			return path.Join(holder, name)
 		}
 	}
 }

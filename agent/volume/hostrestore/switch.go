@@ -12,6 +12,7 @@ import (
 	"github.com/moby/sys/mountinfo"
 	"golang.org/x/sys/unix"
 
+	"github.com/skein-dev/skein/agent/volume/hostmove"
 	"github.com/skein-dev/skein/internal/project/inplace"
 )
 
@@ -136,6 +137,9 @@ func (e *entry) clear() error {
 	if err != nil || fileType == 0 {
 		return err
 	}
+	if err := e.createHolder(); err != nil {
+		return err
+	}
 	aside, err := openPlace(e.Aside)
 	if err != nil {
 		return err
@@ -147,6 +151,31 @@ func (e *entry) clear() error {
 		return err
 	}
 	return k.setAside(live, aside, ".", fileType == unix.S_IFDIR)
+}
+
+func (e *entry) createHolder() error {
+	holder, err := openPlace(e.holder())
+	if err != nil {
+		return err
+	}
+	defer holder.dir.close()
+
+	if err := hostmove.CreateHolder(holder.shortPath()); err != nil {
+		return fmt.Errorf("create %s: %w", e.holder(), err)
+	}
+	return nil
+}
+
+// removeEmptyAside deletes what the switch of a path without files has set aside.
+func (e *entry) removeEmptyAside() {
+	if aside, err := openPlace(e.Aside); err == nil {
+		removeEmpty(aside)
+		aside.dir.close()
+	}
+	if holder, err := openPlace(e.holder()); err == nil {
+		_ = hostmove.RemoveEmptyHolder(holder.shortPath()) // an empty directory does no harm
+		holder.dir.close()
+	}
 }
 
 // setAside renames a file, or those of its contents that do not stay.
@@ -360,11 +389,8 @@ func (e *entry) discard() (bool, error) {
 		return true, nil
 	}
 
-	if aside, err := openPlace(e.Aside); err == nil {
-		if !e.HadFiles {
-			removeEmpty(aside)
-		}
-		aside.dir.close()
+	if !e.HadFiles {
+		e.removeEmptyAside()
 	}
 	if work.dir.name == e.Path { // the time of a mount point is restored too
 		return true, work.dir.setTime(parent.stat.Mtim)

@@ -1,0 +1,79 @@
+package hostmove
+
+import (
+	"errors"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"syscall"
+
+	"github.com/skein-dev/skein/internal/project/inplace"
+	"github.com/skein-dev/skein/internal/storage/atomicfile"
+)
+
+// CreateHolder creates a directory for files that are set aside, which Git ignores. It belongs to the
+// owner of its parent. It does nothing if holder is "".
+func CreateHolder(holder string) error {
+	if holder == "" {
+		return nil
+	}
+	parent, err := os.OpenRoot(filepath.Dir(holder)) // the owner cannot redirect the writes with a link
+	if err != nil {
+		return err
+	}
+	defer func() { _ = parent.Close() }() // it only names the directory
+	info, err := parent.Stat(".")
+	if err != nil {
+		return err
+	}
+
+	name := filepath.Base(holder)
+	if err := parent.Mkdir(name, 0o755); err != nil && !errors.Is(err, fs.ErrExist) {
+		return err
+	}
+	ignore := filepath.Join(name, inplace.IgnoreFile)
+	if err := parent.RemoveAll(ignore); err != nil {
+		return err
+	}
+	file, err := parent.OpenFile(ignore, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o644)
+	if err != nil {
+		return err
+	}
+	defer file.Close()
+
+	owner := info.Sys().(*syscall.Stat_t)
+	_ = parent.Lchown(name, int(owner.Uid), int(owner.Gid)) // not every file system has owners
+	_ = file.Chown(int(owner.Uid), int(owner.Gid))
+	if _, err := file.WriteString("*\n"); err != nil {
+		return err
+	}
+	return errors.Join(file.Sync(), atomicfile.SyncDir(filepath.Dir(holder)))
+}
+
+// RemoveEmptyHolder removes the result of CreateHolder if it has none of the user's files.
+func RemoveEmptyHolder(holder string) error {
+	if info, err := os.Lstat(holder); err != nil || !info.IsDir() {
+		return nil //nolint:nilerr // there is no holder
+	}
+	entries, err := os.ReadDir(holder)
+	if err != nil {
+		return err
+	}
+	for _, e := range entries {
+		if e.Name() != inplace.IgnoreFile {
+			return nil
+		}
+	}
+
+	parent, err := os.OpenRoot(filepath.Dir(holder)) // as in CreateHolder
+	if err != nil {
+		return err
+	}
+	defer func() { _ = parent.Close() }() // it only names the directory
+
+	name := filepath.Base(holder)
+	if err := parent.RemoveAll(filepath.Join(name, inplace.IgnoreFile)); err != nil {
+		return err
+	}
+	return parent.Remove(name)
+}
