@@ -156,7 +156,7 @@ func (c *Controller) reconcile(ctx context.Context, key state.Key) error {
 		return reconcile.After(c.enqueueDue())
 	}
 	keys := []state.Key{key}
-	for _, other := range c.queue.Take(maxCronJobs - 1) {
+	for _, other := range c.queue.TakeOthers(key, maxCronJobs-1) {
 		if other == controller.Everything {
 			defer c.queue.Add(other)
 			continue

@@ -109,6 +109,12 @@ func (q *Queue[K]) Take(n int) []K {
 	return taken
 }
 
+// TakeOthers removes up to n ready keys, to be reconciled together with current. It omits current, which may
+// have been added again since it was taken: a transaction must not have two plans for one key.
+func (q *Queue[K]) TakeOthers(current K, n int) []K {
+	return slices.DeleteFunc(q.Take(n), func(key K) bool { return key == current })
+}
+
 // Len returns the number of ready and delayed keys.
 func (q *Queue[K]) Len() int {
 	q.mu.Lock()

@@ -129,3 +129,20 @@ func TestQueueAddDoesNotResetBackoff(t *testing.T) {
 		}
 	})
 }
+
+// A Job that is planned twice in one transaction would start two Pods.
+func TestTakeOthersOmitsTheCurrentKey(t *testing.T) {
+	q := NewQueue[string]()
+	q.Add("a")
+	current := q.Take(1)[0]
+
+	q.Add("b")
+	q.Add("a")
+	q.Add("c")
+	if got, want := q.TakeOthers(current, 10), []string{"b", "c"}; !slices.Equal(got, want) {
+		t.Errorf("TakeOthers = %v, want %v", got, want)
+	}
+	if n := q.Len(); n != 0 {
+		t.Errorf("%d keys remain, want none", n)
+	}
+}

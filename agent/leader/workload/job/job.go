@@ -161,7 +161,7 @@ const maxJobs = 64
 
 // reconcile advances the given Job and other queued Jobs by one step, in a single transaction.
 func (c *Controller) reconcile(ctx context.Context, key state.Key) error {
-	others := c.Queue.Take(maxJobs - 1)
+	others := c.Queue.TakeOthers(key, maxJobs-1)
 	requeueAfter, err := c.next(ctx, append([]state.Key{key}, others...))
 	for _, other := range others {
 		delay := requeueAfter[other]
