@@ -36,6 +36,34 @@ func ProjectName(options Options) (string, error) {
 	return resolveName(input, sources, settings, options)
 }
 
+// ServiceNames returns the object names of the services that the files list. Like ProjectName, it reads
+// no other key, so it omits the services of included files.
+func ServiceNames(options Options) ([]string, error) {
+	input, err := options.locate()
+	if err != nil {
+		return nil, err
+	}
+	defer input.cleanup()
+	sources, err := readSources(input)
+	if err != nil {
+		return nil, err
+	}
+
+	var names []string
+	for _, file := range sources.files {
+		var top struct {
+			Services map[string]yaml.Node `yaml:"services"`
+		}
+		if err := yaml.Unmarshal(file.text, &top); err != nil {
+			return nil, sources.explain(err)
+		}
+		for name := range top.Services {
+			names = append(names, objectName(name))
+		}
+	}
+	return names, nil
+}
+
 // resolveName returns the project name. In order of precedence, it comes from the options,
 // COMPOSE_PROJECT_NAME, the files, or their directory.
 func resolveName(input *projectFiles, sources *sources, settings *loadSettings, options Options) (string, error) {

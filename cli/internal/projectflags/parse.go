@@ -73,3 +73,8 @@ func Parse(s *cmdutil.Session, c *cli.Context) *options.Options {
 func ProjectName(s *cmdutil.Session, c *cli.Context) (string, error) {
 	return convert.ProjectName(c.Context, Parse(s, c))
 }
+
+// LocalServices returns the services of the Compose file in the working directory.
+func LocalServices(s *cmdutil.Session, c *cli.Context) []string {
+	return convert.LocalServices(Parse(s, c))
+}

@@ -23,15 +23,27 @@ import (
 // names refer to the project's services, as in docker compose. It does not switch in these cases:
 //
 //   - -n is given.
-//   - One of the names does not exist in the project.
+//   - One of the names does not exist in the project, and none is a service of the Compose file.
 //   - A name has the form KIND/NAME, and one of the names also exists in the default namespace.
 //
 // If a name exists in both namespaces, and the default one has Pods, it prints which namespace is used.
 func EnterProject(s *cmdutil.Session, c *cli.Context, cluster *client.Cluster, names ...string) {
 	project, err := projectflags.ProjectName(s, c) // commands that need the Compose file report its errors
-	if err != nil || project == "" || project == cluster.Namespace || !hasAll(c.Context, cluster, project, names) {
+	if err != nil || project == "" || project == cluster.Namespace {
 		return
 	}
+	if !hasAll(c.Context, cluster, project, names) {
+		// A service that is down must not be confused with a workload in the default namespace.
+		services := projectflags.LocalServices(s, c)
+		isService := func(name string) bool {
+			return !strings.Contains(name, "/") && slices.Contains(services, compose.Namespace(name))
+		}
+		if slices.ContainsFunc(names, isService) {
+			cluster.Namespace = project
+		}
+		return
+	}
+
 	defaultNamespace := cluster.Namespace
 	hasKind := slices.ContainsFunc(names, func(name string) bool { return strings.Contains(name, "/") })
 	if !hasKind && lacksPods(c.Context, cluster) { // saves a dozen lookups for each name

@@ -54,6 +54,20 @@ func ProjectName(ctx context.Context, opt *options.Options) (string, error) {
 	return name, nil
 }
 
+// LocalServices returns the services of the Compose file in the working directory. It returns nil if that
+// file is missing or invalid.
+func LocalServices(opt *options.Options) []string {
+	input := opt.Compose
+	files := input.Find()
+	if len(files) == 0 {
+		return nil
+	}
+
+	input.Files, input.Texts = projectFiles(files, nil)
+	names, _ := compose.ServiceNames(input) // commands that need the file report its errors
+	return names
+}
+
 // appliedFrom reports whether a project is new or was applied from the files in input.
 func appliedFrom(ctx context.Context, opt *options.Options, project string, input compose.Options) bool {
 	cluster, err := opt.Connect()
