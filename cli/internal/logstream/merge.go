@@ -26,7 +26,17 @@ type Merger struct {
 	Label      LogLabel
 	Pods       map[string]*Source
 	Lines      map[string]*Line // keyed by "pod/container"
-	open       string           // container whose overlong line is partly printed
+	open       stream           // whose overlong line is partly printed
+}
+
+// A stream is the standard output or error of a container.
+type stream struct {
+	container string // as in Merger.Lines
+	stderr    bool
+}
+
+func streamOf(message *skeinv1.LogsResponse) stream {
+	return stream{message.GetPod() + "/" + message.GetContainer(), message.GetStderr()}
 }
 
 // Source holds the display state of a Pod.
@@ -36,27 +46,32 @@ type Source struct {
 	multiContainer bool
 }
 
-// Line holds a container's incomplete line and its position in the log. Messages can share a
-// timestamp, so a position also counts the messages with that timestamp.
+// Line holds a container's incomplete lines and its position in the log.
 type Line struct {
-	text  []byte
-	at    int64    // time of the last message, in Unix nanoseconds
-	count int      // number of messages with that time
-	done  position // end of the last printed line
-	skip  position // messages to drop after resuming
+	stdout, stderr []byte
+	last           position // of the last message
+	skip           position // messages to drop after resuming
 
 	resumed bool // no message has arrived since the stream was resumed
 }
 
-// position is a point in a container's log: a timestamp and the number of messages with that
-// timestamp.
+// pending returns the incomplete line of a stream.
+func (l *Line) pending(stderr bool) *[]byte {
+	if stderr {
+		return &l.stderr
+	}
+	return &l.stdout
+}
+
+// position is a point in a container's log: a timestamp in Unix nanoseconds, and the number of messages
+// with that timestamp.
 type position struct {
 	at    int64
 	count int
 }
 
-// alreadyPrinted reports whether a message was printed before the stream broke.
-func (l *Line) alreadyPrinted(at int64) bool {
+// isRepeated reports whether a message was received before the stream broke.
+func (l *Line) isRepeated(at int64) bool {
 	switch {
 	case l.skip.at == 0 || at == 0:
 		return false
@@ -146,18 +161,18 @@ func ignoreLimit(err error) error {
 var errAllExited = errors.New("all containers have exited")
 
 // resume updates request to start at the earliest position that any container still needs, which is
-// the oldest of their last printed lines. Lines that are received again are recognized by their
+// the oldest of their last messages. Messages that are received again are recognized by their
 // timestamps and dropped.
 func (m *Merger) resume(request *skeinv1.LogsRequest) {
 	oldest := int64(0)
 	for _, l := range m.Lines {
-		l.text = nil
-		l.at = l.done.at
-		l.count = l.done.count
-		l.skip = l.done
-		l.resumed = l.done.at > 0
-		if l.done.at > 0 && (oldest == 0 || l.done.at < oldest) {
-			oldest = l.done.at
+		l.skip = l.last
+		l.resumed = l.last.at > 0
+		if !l.resumed {
+			continue
+		}
+		if oldest == 0 || l.last.at < oldest {
+			oldest = l.last.at
 		}
 	}
 	if oldest > 0 {
@@ -175,34 +190,34 @@ func (m *Merger) handle(message *skeinv1.LogsResponse) error {
 		fmt.Fprintf(m.Session.Stderr, "note: %s\n", textutil.Sanitize(notice))
 		return nil
 	}
-	key := message.GetPod() + "/" + message.GetContainer()
+	key := streamOf(message).container
 	l := m.Lines[key]
 	if l == nil {
 		l = &Line{}
 		m.Lines[key] = l
 	}
-	// A resumed stream repeats the last printed line, unless the node no longer has it.
+	// A resumed stream repeats the last message, unless the node no longer has it.
 	if l.resumed && message.GetTimeUnixNano() > l.skip.at {
 		if err := m.handle(&skeinv1.LogsResponse{Notice: "lines of pod " + message.GetPod() + " may be missing: its log was rotated or restarted while the connection was down"}); err != nil {
 			return err
 		}
 	}
 	l.resumed = false
-	if l.alreadyPrinted(message.GetTimeUnixNano()) {
+	if l.isRepeated(message.GetTimeUnixNano()) {
 		return nil
 	}
-	if message.GetTimeUnixNano() != l.at {
-		l.at = message.GetTimeUnixNano()
-		l.count = 0
+	if message.GetTimeUnixNano() != l.last.at {
+		l.last = position{at: message.GetTimeUnixNano()}
 	}
-	l.count++
-	l.text = append(l.text, message.GetLine()...)
-	if message.GetPartial() && len(l.text) < maxLineBytes {
+	l.last.count++
+
+	text := l.pending(message.GetStderr())
+	*text = append(*text, message.GetLine()...)
+	if message.GetPartial() && len(*text) < maxLineBytes {
 		return nil
 	}
-	m.print(message, l.text, message.GetPartial())
-	l.text = l.text[:0]
-	l.done = position{at: l.at, count: l.count}
+	m.print(message, *text, message.GetPartial())
+	*text = (*text)[:0]
 	return nil
 }
 
@@ -217,9 +232,11 @@ func unbatched(message *skeinv1.LogsResponse) []*skeinv1.LogsResponse {
 // finish prints any unterminated lines.
 func (m *Merger) finish() error {
 	for key, l := range m.Lines {
-		if len(l.text) > 0 {
-			pod, container, _ := strings.Cut(key, "/")
-			m.print(&skeinv1.LogsResponse{Pod: pod, Container: container}, l.text, false)
+		pod, container, _ := strings.Cut(key, "/")
+		for _, stderr := range []bool{false, true} {
+			if text := *l.pending(stderr); len(text) > 0 {
+				m.print(&skeinv1.LogsResponse{Pod: pod, Container: container, Stderr: stderr}, text, false)
+			}
 		}
 	}
 	m.endLine()
@@ -235,16 +252,16 @@ var palette = []int{36, 33, 32, 35, 34, 96, 93, 92, 95, 94}
 
 // endLine terminates a partly printed line.
 func (m *Merger) endLine() {
-	if m.open != "" {
+	if m.open != (stream{}) {
 		_ = m.W.WriteByte('\n') // Flush reports errors
-		m.open = ""
+		m.open = stream{}
 	}
 }
 
 // print prints a line or, if more is set, part of a line. The next part continues the same output
-// line unless another container has written in between.
+// line unless another stream has written in between.
 func (m *Merger) print(message *skeinv1.LogsResponse, text []byte, more bool) {
-	key := message.GetPod() + "/" + message.GetContainer()
+	key := streamOf(message)
 	if m.open != key {
 		m.endLine()
 		m.printPrefix(message)

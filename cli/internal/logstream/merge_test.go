@@ -21,7 +21,7 @@ func TestMergerHugeLine(t *testing.T) {
 		if err := m.handle(&skeinv1.LogsResponse{Pod: "p", Container: "c", TimeUnixNano: int64(i + 1), Line: piece, Partial: true}); err != nil {
 			t.Fatal(err)
 		}
-		if buffered := cap(m.Lines["p/c"].text); buffered > 4*maxLineBytes {
+		if buffered := cap(m.Lines["p/c"].stdout); buffered > 4*maxLineBytes {
 			t.Fatalf("%d bytes are buffered after %d pieces", buffered, i)
 		}
 	}
@@ -54,6 +54,37 @@ func TestMergerInterleavesLongLine(t *testing.T) {
 	want := "a | " + string(long) + string(long) + "\nb | hello\na | end\n"
 	if out.String() != want {
 		t.Errorf("printed %d bytes, want %d", out.Len(), len(want))
+	}
+}
+
+func TestMergerJoinsTheLinesOfEachStream(t *testing.T) {
+	messages := []*skeinv1.LogsResponse{
+		{TimeUnixNano: 1, Line: []byte("a long "), Partial: true},
+		{TimeUnixNano: 2, Line: []byte("an error"), Stderr: true},
+		{TimeUnixNano: 2, Line: []byte("unfinished"), Stderr: true, Partial: true},
+		{TimeUnixNano: 3, Line: []byte("line")},
+	}
+
+	for received := range len(messages) + 1 { // before the stream breaks, and starts again
+		var out bytes.Buffer
+		m := &Merger{Session: &cmdutil.Session{Now: time.Now}, W: bufio.NewWriter(&out), Pods: map[string]*Source{}, Lines: map[string]*Line{}}
+		send := func(batch []*skeinv1.LogsResponse) {
+			for _, message := range batch {
+				if err := m.handle(message); err != nil {
+					t.Fatal(err)
+				}
+			}
+		}
+
+		send(messages[:received])
+		m.resume(&skeinv1.LogsRequest{})
+		send(messages)
+		if err := m.finish(); err != nil {
+			t.Fatal(err)
+		}
+		if got, want := out.String(), "an error\na long line\nunfinished\n"; got != want {
+			t.Errorf("with a break after %d messages, printed %q, want %q", received, got, want)
+		}
 	}
 }
 
