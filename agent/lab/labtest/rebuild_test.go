@@ -141,7 +141,7 @@ func TestRestoreReplacesHostPaths(t *testing.T) {
 	c.exits(6, "SKEIN_TOKEN="+token+" "+restore+" -n wiki --replace")
 
 	c.sh(restore+" -n wiki --replace; "+readWiki, "the previous files of", "app.log:kept wiki.db:first\n")
-	c.sh("cat data.replaced-*/wiki.db data.replaced-*/wiki.db-wal; ! ls -d .skein-restore-*", "second\nnewer")
+	c.sh("cat data.replaced-*/data/wiki.db data.replaced-*/data/wiki.db-wal; ! ls -d .skein-restore-*", "second\nnewer")
 	neighbor.sh("skein wait --for condition=Available deployment/indexer; skein exec indexer -- sh -c 'cat /data/wiki.db'", "first")
 
 	// The path keeps its name after a conversion.
@@ -222,6 +222,10 @@ func TestRebuildRecoversANestedPath(t *testing.T) {
 	c.sh("echo second >data/wiki.db; mv data/media ../unplugged; mkdir data/media")
 	c.exits(1, "skein backup create ../backups"+rebuildPassphrase, "incomplete")
 
+	const extract = "skein backup restore ../backups" + rebuildPassphrase + " --path ./data --to ../extracted"
+	c.exits(1, extract, "the copy lacks", "data/media: it had files", "--from")
+	c.sh("cat ../extracted/wiki.db", "second")
+
 	parent := c.loseServer(1)
 	out := parent.exits(1, "skein backup restore backups --passphrase-file pass", "data/media (it had files", "no service that mounts it can start")
 	c.awaitStatus("media on node n1 had files")
@@ -257,5 +261,5 @@ func TestInterruptedRestoreOfHostPaths(t *testing.T) {
 	c.lab.lab("start", "n1")
 	c.sh(unchanged, "wiki.db:second")
 
-	c.sh(restore+"; "+readWiki+"; cat data.replaced-*/wiki.db", "wiki.db:first\nsecond")
+	c.sh(restore+"; "+readWiki+"; cat data.replaced-*/data/wiki.db", "wiki.db:first\nsecond")
 }

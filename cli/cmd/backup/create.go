@@ -124,11 +124,7 @@ func createClusterBackup(s *cmdutil.Session, c *cli.Context) error {
 	if !c.Bool("quiet") {
 		opt.Stored = func(p clusterbackup.Part, size int64) {
 			bar.Reset()
-			text := bytesize.BinaryWithUnit(size)
-			if p.Blocks != "" {
-				text = fmt.Sprintf("%s, %s added", bytesize.BinaryWithUnit(p.Size), text)
-			}
-			fmt.Fprintf(s.Stderr, "saved %s (%s)\n", textutil.Sanitize(p.String()), text)
+			fmt.Fprintf(s.Stderr, "saved %s (%s)\n", textutil.Sanitize(p.String()), bytesize.BinaryWithUnit(size))
 			bar.Describe("looking for changes")
 		}
 		opt.Waiting = func(reason string) {

@@ -142,7 +142,7 @@ func extractPath(s *cmdutil.Session, c *cli.Context, location *backupLocation) e
 			"%s could not be created on this computer", pluralize(result.Failed, "file"))
 	}
 	if opt.hostPath != nil {
-		return nil
+		return b.checkInnerPaths(opt)
 	}
 	return b.checkExtracted(opt)
 }

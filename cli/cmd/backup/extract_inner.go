@@ -8,6 +8,8 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/skein-dev/skein/cli/internal/clierr"
+	"github.com/skein-dev/skein/cli/internal/textutil"
 	"github.com/skein-dev/skein/internal/backup/clusterbackup"
 	"github.com/skein-dev/skein/internal/backup/extract"
 )
@@ -15,13 +17,7 @@ import (
 // extractInnerPaths completes the copy of a host directory with the paths in it that are parts of their own,
 // such as another disk or another project's directory. It adds their files to result.
 func (b *chosenBackup) extractInnerPaths(ctx context.Context, opt *extractOptions, result *extract.Result) error {
-	dir := &clusterbackup.SavedPath{Node: opt.hostPath.Node, Path: path.Join(opt.hostPath.Path, opt.request.Path)}
-	for _, p := range b.Contents.MissingPaths {
-		if missing := (&clusterbackup.SavedPath{Node: p.Node, Path: p.Path}); missing.IsBelow(dir) {
-			opt.request.Notice("the backup lacks " + p.Path + ": " + p.Reason)
-		}
-	}
-
+	dir := opt.extractedPath()
 	parts := slices.DeleteFunc(b.Contents.Of(clusterbackup.HostPath), func(p clusterbackup.Part) bool { return !p.Path.IsBelow(dir) })
 	slices.SortFunc(parts, func(a, b clusterbackup.Part) int { return strings.Compare(a.Path.Path, b.Path.Path) })
 
@@ -43,6 +39,33 @@ func (b *chosenBackup) extractInnerPaths(ctx context.Context, opt *extractOption
 		result.Outside = append(result.Outside, inner.Outside...)
 	}
 	return nil
+}
+
+// extractedPath returns the host path that is copied.
+func (o *extractOptions) extractedPath() *clusterbackup.SavedPath {
+	return &clusterbackup.SavedPath{Node: o.hostPath.Node, Path: path.Join(o.hostPath.Path, o.request.Path)}
+}
+
+// checkInnerPaths returns an error for each path in the copied host directory that the backup lacks.
+func (b *chosenBackup) checkInnerPaths(opt *extractOptions) error {
+	var errs []error
+	for _, p := range b.Contents.MissingPaths {
+		missing := &clusterbackup.SavedPath{Node: p.Node, Path: p.Path}
+		if !missing.IsBelow(opt.extractedPath()) {
+			continue
+		}
+		if isStoredElsewhere(p) {
+			opt.request.Notice("the backup lacks " + p.Path + ": " + p.Reason)
+			continue
+		}
+
+		hint := ""
+		if last := b.lastCopyOfPath(p.Node, p.Path); last != nil {
+			hint = "extract that path with --from " + last.ID + ", the last backup that has it"
+		}
+		errs = append(errs, clierr.Failed(hint, "the copy lacks %s: %s", textutil.Sanitize(p.Path), textutil.Sanitize(p.Reason)))
+	}
+	return clierr.Join(errs)
 }
 
 // extractWhole copies all files of a host path.

@@ -29,7 +29,7 @@ type Options struct {
 	Cluster   string // see Record; an export sets it
 	// Labels describe the backup. They are not encrypted.
 	Labels map[string]string
-	// Stored is called after each part, with the number of bytes that it added. It may be nil.
+	// Stored is called after each part, with its size. It may be nil.
 	Stored func(p Part, size int64)
 	// Waiting is called with the reason for a pause of the export. It may be nil.
 	Waiting func(reason string)

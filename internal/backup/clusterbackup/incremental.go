@@ -150,14 +150,13 @@ type PartWriter struct {
 	refs    hash.Hash // of the appended Refs
 	last    blocks.Ref
 	size    int64
-	written int64 // by the packWriter before this part
 	frames  int
 	buf     [blocks.RefSize]byte
 }
 
 // NewPart starts a part. The part is not in the backup until End is called.
 func (w *Writer) NewPart() *PartWriter {
-	return &PartWriter{w: w, refs: sha256.New(), written: w.packs.written()}
+	return &PartWriter{w: w, refs: sha256.New()}
 }
 
 // Has implements blocks.Sink.
@@ -211,7 +210,7 @@ func (p *PartWriter) End(part Part) {
 	p.w.lists = append(p.w.lists, partList{part: len(files.contents.Parts), extents: p.extents})
 	files.contents.Parts = append(files.contents.Parts, part)
 	if files.opt.Stored != nil {
-		files.opt.Stored(part, p.w.packs.written()-p.written)
+		files.opt.Stored(part, p.size)
 	}
 }
 

@@ -104,12 +104,6 @@ func (w *packWriter) use(id blocks.ID, size int) (extent, error) {
 	return extent{pack: at.pack, offset: at.offset, length: uint32(size)}, nil
 }
 
-// written returns the approximate size of everything that put has stored.
-func (w *packWriter) written() int64 {
-	w.builder.closeFrame()
-	return w.added + w.builder.storedSize()
-}
-
 func (w *packWriter) startUpload(ctx context.Context) error {
 	if w.waitUntil(parallelism(w.store)-1) != nil || w.builder.count == 0 {
 		return w.err
