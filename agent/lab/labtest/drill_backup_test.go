@@ -21,7 +21,7 @@ func (d *drill) awaitBackup(after time.Time) (start time.Time) {
 				UnfrozenVolumes int
 			}
 		}
-		d.check(json.Unmarshal([]byte(d.skein("backup", "ls", drillBucket, "-o", "json")), &backups))
+		d.check(json.Unmarshal([]byte(d.skein("backup", "ls", d.destination, "-o", "json")), &backups))
 		if len(backups.Items) == 0 || backups.Items[0].Time.Before(after) {
 			time.Sleep(2 * time.Second) // the commands are expensive
 			return d.try("backup", "schedules").out + "."
@@ -58,7 +58,7 @@ func (d *drill) replace(spares []string) {
 
 		d.servers = spares
 		d.cluster(append([]string{"up", "--name", "restored", "--package", testPackages("next")}, spares...)...)
-		d.show("backup", "restore", drillBucket, "--passphrase-file", d.passphrase)
+		d.show("backup", "restore", d.destination, "--passphrase-file", d.passphrase)
 		resumed = time.Now()
 		d.show("backup", "resume", "--all")
 	})

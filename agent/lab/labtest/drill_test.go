@@ -41,10 +41,11 @@ const (
 // A drill is a lab of hosts with the services that an owner rents: a DNS zone, a CA and a bucket.
 type drill struct {
 	*hostLab
-	ns         *nameserver.Server
-	ca         *pebble.CA
-	passphrase string // a file
-	customer   *customer
+	ns          *nameserver.Server
+	ca          *pebble.CA
+	destination string // of the backups
+	passphrase  string // a file
+	customer    *customer
 
 	servers  []string        // the hosts of the cluster
 	off      map[string]bool // the servers without power
@@ -88,7 +89,7 @@ func startDrill(t *testing.T, servers, spares []string, flags ...string) *drill 
 	flags = append([]string{"--private", "--disk", fmt.Sprint(drillDiskGiB, "G")}, flags...)
 	d := &drill{
 		hostLab: startHosts(t, len(hosts), flags...),
-		servers: servers, off: map[string]bool{},
+		servers: servers, off: map[string]bool{}, destination: drillBucket,
 	}
 	t.Setenv("SHOP", drillShop)
 	d.checkIsolation(hosts[0])
@@ -175,6 +176,10 @@ func (d *drill) configureRouter(namespaces string) {
 // scheduleBackups backs the cluster up every minute, and waits for the first backup.
 func (d *drill) scheduleBackups() {
 	scheduled := time.Now()
-	d.show("backup", "create", drillBucket, "--incremental", "--passphrase-file", d.passphrase, "--schedule", "* * * * *", "--keep", "1d")
+	d.show(d.scheduleCommand()...)
 	d.awaitBackup(scheduled)
+}
+
+func (d *drill) scheduleCommand() []string {
+	return []string{"backup", "create", d.destination, "--passphrase-file", d.passphrase, "--schedule", "* * * * *", "--keep", "1d"}
 }

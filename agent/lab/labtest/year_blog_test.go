@@ -72,6 +72,28 @@ func (f *firm) receiveGoodUpdate() {
 	f.in("blog", "rollout", "history")
 }
 
+// undoGoodUpdate receives an update, after which the owner misses a file in the host directory ./uploads.
+// The owner returns to the earlier code and data, and installs the update again.
+func (f *firm) undoGoodUpdate() {
+	f.onServer("h1", "echo original >blog/uploads/logo.txt")
+	start := time.Now()
+	f.receiveGoodUpdate()
+	f.onServer("h1", "rm blog/uploads/logo.txt; echo newer >blog/uploads/banner.txt")
+
+	f.wiki.measureHarmless("undo of the blog's update", func() {
+		f.blog.measure("undo of the blog's update, which sets newer data aside", func() {
+			printed := f.onServer("h1", "cd blog; skein rollout undo --data --yes")
+			contains(f.lab, "the undo's output", printed, "banner.txt", "with its data")
+			f.blog.allowLoss(start)
+		})
+	})
+	f.expectWordPress("6.1")
+	f.onServer("h1", "grep -x original blog/uploads/logo.txt && test ! -e blog/uploads/banner.txt")
+
+	f.measureHarmless("second installation of the blog's update", func() { f.onServer("h1", "cd blog; skein apply --pull --trial") })
+	f.expectWordPress("6.8")
+}
+
 // publishUpdate moves WordPress's tag, waits for the next notification, and checks parts of its text.
 func (f *firm) publishUpdate(image imageSpec, parts ...string) {
 	f.Helper()

@@ -94,6 +94,14 @@ func (f *firm) replaceServer(lost, spare string) {
 	f.show("doctor", "failover")
 }
 
+// scheduleBackupsTo backs the cluster up over SFTP, to a host that does not run skein.
+func (f *firm) scheduleBackupsTo(nas string) {
+	f.destination = "sftp://admin@" + publicAddress(nas) + "/~/backups"
+	refusal := f.try(f.scheduleCommand()...)
+	f.authorizeOnNAS(nas, authorizedKeyLine.FindString(refusal.out+refusal.err))
+	f.scheduleBackups()
+}
+
 // restoreOn loses all servers, and restores the last scheduled backup on an empty one.
 func (f *firm) restoreOn(spare string) {
 	backedUp := f.awaitBackup(time.Now())
@@ -106,7 +114,7 @@ func (f *firm) restoreOn(spare string) {
 		f.servers = []string{spare}
 		f.useRegistry(spare)
 		f.cluster("up", "--name", "restored", "--package", testPackages("current"), spare)
-		f.show("backup", "restore", drillBucket, "--passphrase-file", f.passphrase)
+		f.show("backup", "restore", f.destination, "--passphrase-file", f.passphrase)
 		f.show("backup", "resume", "--all")
 	})
 

@@ -38,7 +38,7 @@ type firm struct {
 // of a year, which starts and ends on Docker. Visitors post and upload throughout, and each step verifies
 // everything that was acknowledged.
 func TestYear(t *testing.T) {
-	f := startFirm(t, []string{"h2", "h3", "h4", "h5"}, "--image", "../../../.cache/docker-hosts")
+	f := startFirm(t, []string{"h2", "h3", "h4", "h5", "h6"}, "--image", "../../../.cache/docker-hosts")
 	defer f.logNotifications()
 
 	// The visitors and the webhook would end with a subtest.
@@ -47,10 +47,10 @@ func TestYear(t *testing.T) {
 	f.require("move in", f.moveIn)
 	f.openWiki()
 
-	f.step("first backup", func() { f.measureHarmless("first backup", f.scheduleBackups) })
+	f.step("first backup", func() { f.measureHarmless("first backup", func() { f.scheduleBackupsTo("h6") }) })
 	f.step("typo", f.undoTypo)
 	f.step("broken update", f.receiveBrokenUpdate)
-	f.step("good update", f.receiveGoodUpdate)
+	f.step("good update and its undo", f.undoGoodUpdate)
 	f.require("growth", f.grow)
 	f.step("conversion", f.mirrorBlogFiles)
 	f.step("power cut of h1", func() { f.pullPlugAndReturn("h1") })
