@@ -58,7 +58,7 @@ const (
 	tutorialGuide = "start/first-application"
 )
 
-// guideSequences lists every guide. The pages of a sequence run in order on one lab. The first page
+// guideSequences lists the guides that start with three nodes. The pages of a sequence run in order on one lab. The first page
 // uses the namespace "default", and each other page has its own namespace. Sequences run in
 // parallel. With more than one lab per processor, the agents are starved of CPU and lose their
 // leader. Pages that create an Ingress cannot follow deploy/exposing, whose Service takes port 80.
@@ -80,6 +80,15 @@ func TestGuides(t *testing.T) {
 			runGuides(t, strconv.Itoa(i), images, pages)
 		})
 	}
+}
+
+// oneServerGuides run in order on a lab that starts with one node.
+var oneServerGuides = []string{"start/daily-work", "start/update-and-undo", "start/add-servers"}
+
+func TestGuidesOnOneServer(t *testing.T) {
+	g := newGuideLab(t, "one", guideImages(t))
+	g.nodes = 1 // the last page adds two
+	g.runPages(t, oneServerGuides)
 }
 
 // This test needs "make images". "make package-test" also runs it on systems without a checkout.
@@ -135,7 +144,8 @@ func TestGuidesNameExistingCommands(t *testing.T) {
 		}
 		for _, file := range files {
 			page := dir + "/" + strings.TrimSuffix(filepath.Base(file), ".md")
-			if !slices.Contains(slices.Concat(guideSequences...), page) && page != dockerGuide {
+			isRun := slices.Contains(slices.Concat(guideSequences...), page) || slices.Contains(oneServerGuides, page)
+			if !isRun && page != dockerGuide {
 				t.Errorf("%s is not in guideSequences", page)
 			}
 			var lines []string
