@@ -15,6 +15,8 @@ import (
 	"sync/atomic"
 	"time"
 
+	corev1 "k8s.io/api/core/v1"
+
 	"github.com/skein-dev/skein/agent/leader/cache"
 	"github.com/skein-dev/skein/agent/leader/controller"
 	"github.com/skein-dev/skein/agent/leader/disruption"
@@ -25,6 +27,7 @@ import (
 	"github.com/skein-dev/skein/agent/leader/volume/replica/snapshots"
 	"github.com/skein-dev/skein/agent/leader/volume/replica/targets"
 	"github.com/skein-dev/skein/agent/leader/volume/replica/txn"
+	"github.com/skein-dev/skein/agent/leader/volume/replica/view"
 	"github.com/skein-dev/skein/agent/object/release"
 	"github.com/skein-dev/skein/consensus/state"
 )
@@ -56,8 +59,9 @@ type Controller struct {
 	seenGeneration uint64 // last VolumeGeneration seen; guarded by the cache's lock
 
 	// The cache's callbacks share these with the passes.
-	nodesChanged atomic.Bool // a node changed since the suitabilities were computed
-	anyMirrored  atomic.Bool // the last pass found a mirrored volume
+	nodesChanged atomic.Bool  // a node changed since the suitabilities were computed
+	anyMirrored  atomic.Bool  // the last pass found a mirrored volume
+	podDelay     atomic.Int64 // a time.Duration; see delayAfterPods
 }
 
 // A termMemory is the state that one pass leaves to the next without storing it. It starts empty in
@@ -132,9 +136,17 @@ func sameForPlacement(old, cur *cache.Node) bool {
 }
 
 func (c *Controller) onPod(old, cur *cache.Pod) {
-	if c.dependsOnPodChange(old, cur) {
-		c.queue.Add(controller.Everything)
+	if !c.dependsOnPodChange(old, cur) {
+		return
 	}
+
+	delay := time.Duration(c.podDelay.Load())
+	leaseChanged := cur != nil && old.Fenced != cur.Fenced
+	if delay == 0 || leaseChanged {
+		c.queue.Add(controller.Everything)
+		return
+	}
+	c.queue.AddAfter(controller.Everything, delay)
 }
 
 func (c *Controller) dependsOnPodChange(old, cur *cache.Pod) bool {
@@ -164,6 +176,19 @@ func (c *Controller) onUpdate() {
 	}
 }
 
+// delayAfterPods returns how long the pass after a Pod's start or exit can wait. A pass holds the turn, for
+// 0.1 s with 300 volumes, so it would delay the Pod's replacement. cost is the duration of the last pass.
+func delayAfterPods(volumes *view.View, cost time.Duration) time.Duration {
+	stays := func(n *cache.Node) bool { return n.Ready == corev1.ConditionTrue && !model.IsLeaving(n) }
+	for _, v := range volumes.Volumes {
+		isChanging := v.Move != nil || v.State.Reverting() || len(v.State.Pods) > 0
+		if isChanging || !volumes.NodeIs(v.Owner(), stays) {
+			return 0 // a step may be waiting for the Pod
+		}
+	}
+	return min(10*cost, time.Second)
+}
+
 func (c *Controller) reconcile(ctx context.Context, key state.Key) error {
 	return c.term.Step(ctx, key, func(ctx context.Context, _ state.Key) (time.Duration, error) {
 		return c.sync(ctx)
@@ -178,6 +203,7 @@ func (c *Controller) sync(ctx context.Context) (time.Duration, error) {
 	}
 	defer release()
 
+	start := time.Now()
 	p, err := c.beginPass()
 	if err != nil {
 		return 0, err
@@ -198,6 +224,8 @@ func (c *Controller) sync(ctx context.Context) (time.Duration, error) {
 	if err := p.write(); err != nil {
 		return 0, err
 	}
+	c.podDelay.Store(int64(delayAfterPods(p.view, time.Since(start))))
+
 	if err := p.txn.Commit(ctx); err != nil {
 		return 0, err
 	}

@@ -165,14 +165,20 @@ func (b *Builder) assignMirrors() (assignmentTable[storage.NodeMirror], error) {
 		}
 	}
 
+	imagesOf := map[*model.Group]map[string]string{}
 	for _, v := range b.View.Volumes {
 		if v.State.Mirror == nil {
 			continue
 		}
 
-		images, err := b.runningImages(v.Group)
-		if err != nil {
-			return nil, err
+		images, known := imagesOf[v.Group]
+		if !known {
+			var err error
+			images, err = b.runningImages(v.Group)
+			if err != nil {
+				return nil, err
+			}
+			imagesOf[v.Group] = images
 		}
 		mirror := v.State.Mirror
 		entry := storage.NodeMirror{

@@ -30,6 +30,7 @@ func (s *Sizer) UpdateCapacity(v *model.Volume) error {
 	}
 
 	before := storage.ResizeObstacle(v.Claim)
+	v.Claim = v.Claim.DeepCopy()
 	v.Claim.Status = *status
 	if after := storage.ResizeObstacle(v.Claim); after != nil && (before == nil || before.Type != after.Type) {
 		s.Txn.Event(v, corev1.EventTypeWarning, string(after.Type), after.Message)

@@ -68,7 +68,7 @@ func (r *Reader) readBoundClaim(pv *corev1.PersistentVolume) (*corev1.Persistent
 	if !exists {
 		return nil, nil
 	}
-	claim, err := object.Decode[corev1.PersistentVolumeClaim](row)
+	claim, err := object.Shared[corev1.PersistentVolumeClaim](row)
 	if err != nil {
 		return nil, err
 	}

@@ -15,7 +15,7 @@ import (
 // A Volume is a PersistentVolume in a pass. Changes are written at the end of the pass.
 type Volume struct {
 	PV    *corev1.PersistentVolume
-	Claim *corev1.PersistentVolumeClaim // nil if deleted
+	Claim *corev1.PersistentVolumeClaim // shared; nil if deleted
 	State *storage.VolumeState
 
 	// Steps change these working copies, and the transaction writes them back.
