@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/skein-dev/skein/cli/internal/archive"
@@ -115,7 +116,10 @@ func (m *Merger) Follow(ctx context.Context, cluster *client.Cluster, request *s
 		}
 	}
 	if !request.GetFollow() {
-		if err := read(ctx, func() {}); err != nil && !archive.IsCleanEOF(err) {
+		endSearch := m.showSearch(request)
+		err := read(ctx, endSearch)
+		endSearch()
+		if err != nil && !archive.IsCleanEOF(err) {
 			return ignoreLimit(err)
 		}
 		return ignoreLimit(m.finish())
@@ -132,6 +136,18 @@ func (m *Merger) Follow(ctx context.Context, cluster *client.Cluster, request *s
 		err = nil
 	}
 	return errors.Join(ignoreLimit(m.finish()), err)
+}
+
+// showSearch reports that the cluster is searching the logs, until end is called. The first match in a large
+// log can take seconds.
+func (m *Merger) showSearch(request *skeinv1.LogsRequest) (end func()) {
+	if request.GetGrep() == "" {
+		return func() {}
+	}
+
+	bar := m.Session.NewBar("logs")
+	bar.Describe("searching")
+	return sync.OnceFunc(bar.Clear)
 }
 
 // LimitedWriter writes at most Remaining bytes and then fails with errLimitReached.
