@@ -84,7 +84,8 @@ func inspect(c *cli.Context) (*hostinfo.Report, error) {
 		r.MirrorProblem = err.Error()
 	}
 	if r.Member == nil {
-		r.Warnings = append(findings(preflight.Optional(host)), routerPortWarnings()...)
+		r.Warnings = findings(preflight.Optional(host))
+		checkRouterPorts(r)
 		r.WireGuardProblems = findings(slices.Concat(preflight.WireGuard(), preflight.TunnelPort(overlay.WireGuardLink, object.WireGuardPort)))
 		r.VXLANWarnings = findings(preflight.TunnelPort(overlay.VXLANLink, object.TunnelPort))
 	}
@@ -142,16 +143,17 @@ func freeBytes(dir string) (int64, error) {
 	return int64(st.Bavail) * st.Bsize, nil
 }
 
-func routerPortWarnings() []hostinfo.Finding {
-	const fix = `skein's own router needs that port only for its sites; a proxy in Docker must keep running until "skein apply --from-docker" moves it`
+// checkRouterPorts adds the router's ports that are in use to a report.
+func checkRouterPorts(r *hostinfo.Report) {
+	const fix = `skein's own router needs that port only for its sites, and the firewall's rules for it stay as they are; ` +
+		`a proxy in Docker must keep running until "skein apply --from-docker" moves it`
 
-	var out []hostinfo.Finding
 	for _, port := range []uint16{80, 443} {
 		for _, f := range preflight.Listen(netip.AddrPortFrom(netip.IPv4Unspecified(), port)) {
-			out = append(out, hostinfo.Finding{Problem: f.Problem, Fix: fix})
+			r.Warnings = append(r.Warnings, hostinfo.Finding{Problem: f.Problem, Fix: fix})
+			r.BusyPorts = append(r.BusyPorts, port)
 		}
 	}
-	return out
 }
 
 func findings(found []preflight.Finding) []hostinfo.Finding {

@@ -120,6 +120,8 @@ func (p *plan) isRestricted(st *step, port uint16) bool {
 		return slices.ContainsFunc(filters, func(f packetfilter.Filter) bool { return filterSet{f.IgnoringSource(p.ranges.Pods)}.restricts(packet) })
 	case filters.restricts(packet):
 		return true
+	case slices.Contains(st.report.BusyPorts, port): // a rule would expose that program, and Docker's ports over IPv6
+		return true
 	case st.action == keep:
 		return p.isSetUp(st)
 	}

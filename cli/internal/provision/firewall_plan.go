@@ -98,7 +98,8 @@ func flowNames(flows []flow) string {
 func (p *plan) warnOfClosedPorts(st *step) {
 	var ports []string
 	for _, port := range st.publicPorts() {
-		if p.isRestricted(st, port) {
+		hasOwnWarning := slices.Contains(st.report.BusyPorts, port)
+		if p.isRestricted(st, port) && !hasOwnWarning {
 			ports = append(ports, fmt.Sprint(port))
 		}
 	}

@@ -78,6 +78,10 @@ func TestPlanOpensFirewalls(t *testing.T) {
 		{"restricted before the installation", func(w *world) {
 			enableUFW(w.a, "-s 192.0.2.9 -p tcp --dport 7373", "-s 192.0.2.0/24 -p tcp --dport 443")
 		}, []string{"ufw allow 80/tcp", "!7373/tcp", "!443/tcp", "!169.254.53.80", "from 10.0.0.2 to any port 7373", "stay restricted"}},
+		{"another program has a closed port", func(w *world) {
+			enableUFW(w.a)
+			w.a.report.BusyPorts = []uint16{80}
+		}, []string{"ufw allow 443/tcp", "!80/tcp", "!stay restricted"}},
 		{"closed after the installation", func(w *world) {
 			w.enroll(w.hosts...)
 			enableUFW(w.a, allowPods, "-s 10.0.0.0/24")

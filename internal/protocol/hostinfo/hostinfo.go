@@ -29,6 +29,8 @@ type Report struct {
 
 	Problems []Finding `json:"problems"` // these keep the agent from starting
 	Warnings []Finding `json:"warnings"`
+	// BusyPorts are those ports of the router on which another program listens. It is empty for a node.
+	BusyPorts []uint16 `json:"busyPorts"`
 	// These apply only if the host gets that tunnel. They are empty for a node.
 	WireGuardProblems []Finding `json:"wireGuardProblems"`
 	VXLANWarnings     []Finding `json:"vxlanWarnings"`
