@@ -72,10 +72,10 @@ func (p *pod) probe(s types.ServiceConfig) *corev1.Probe {
 	if h == nil {
 		return nil
 	}
-	command := literals(h.Test)
+	command := h.Test // unlike for a container's command, the node expands no $(NAME)
 	switch h.Test[0] {
 	case "CMD":
-		command = literals(h.Test[1:])
+		command = h.Test[1:]
 	case "CMD-SHELL":
 		command = []string{"/bin/sh", "-c", strings.Join(h.Test[1:], " ")}
 	}

@@ -141,7 +141,7 @@ func (p *pod) hook(s types.ServiceConfig, key string, hooks []types.ServiceHook)
 		p.c.refuse(p.at(s, key), "combine them into one shell command", "%s: multiple commands are not supported", key)
 		return nil
 	}
-	return &corev1.LifecycleHandler{Exec: &corev1.ExecAction{Command: literals(hooks[0].Command)}}
+	return &corev1.LifecycleHandler{Exec: &corev1.ExecAction{Command: hooks[0].Command}}
 }
 
 // environment returns the container's env list. It skips variables that the file lists without a
