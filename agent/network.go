@@ -36,6 +36,7 @@ import (
 	"github.com/skein-dev/skein/agent/observe/metrics"
 	"github.com/skein-dev/skein/consensus/state"
 	"github.com/skein-dev/skein/internal/network/routestats"
+	"github.com/skein-dev/skein/internal/project/composenet"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 	"github.com/skein-dev/skein/runtime/firewall"
 	"github.com/skein-dev/skein/runtime/loadbalancer"
@@ -153,6 +154,7 @@ func (g *networkGroup) openDataPlane() error {
 		SelfTest:         plane.Prober != nil,
 		Logger:           g.cfg.Logger,
 		Relay:            plane.Relay,
+		IsProtected:      func(port composenet.Port) bool { return g.firewall == nil || g.firewall.Protects(port) },
 		Format:           g.cluster.format.Replicated,
 		ReportForeign: func(ctx context.Context, list []dataplane.ForeignConnection) error {
 			return g.api().ProjectNetworks.Report(ctx, foreignConnections(list))
@@ -341,6 +343,7 @@ func (g *networkGroup) openFirewall(ctx context.Context) {
 	cfg := hostfirewall.Config{
 		Node: g.cfg.Name, Pods: g.auth.ranges.Pods(), Manage: g.cfg.ManageFirewall, Store: g.cluster.replica.Store(), Synced: g.cluster.replica.SyncedC(),
 		File: filepath.Join(g.cfg.DataDir, restrictedPortsFile), Now: g.cfg.Host.Now, Logger: g.cfg.Logger.With("component", "firewall"),
+		ProtectionChanged: g.dataplane.UpdateRelay,
 	}
 	if g.cfg.LocalAPI {
 		cfg.LocalAPI = g.cfg.Listen.Port()

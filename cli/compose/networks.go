@@ -250,7 +250,7 @@ func (c *converter) publishedPolicy(s types.ServiceConfig) {
 // network.
 func (c *converter) egressPolicy(s types.ServiceConfig) {
 	if s.NetworkMode == "none" {
-		c.confine(s, "network_mode", closedSuffix, networkingv1.NetworkPolicySpec{
+		c.confine(s, "network_mode", composenet.ClosedSuffix, networkingv1.NetworkPolicySpec{
 			PolicyTypes: []networkingv1.PolicyType{networkingv1.PolicyTypeIngress, networkingv1.PolicyTypeEgress},
 		})
 		return
@@ -269,14 +269,8 @@ func (c *converter) egressPolicy(s types.ServiceConfig) {
 	})
 }
 
-// OneOffOf is the label that replaces "app" on a one-off Pod, which must not count as a replica.
-const OneOffOf = "compose.skein.dev/one-off-of"
-
-// These follow the name of a service in those of its NetworkPolicies.
-const (
-	closedSuffix = "-closed"
-	oneOffSuffix = "-run" // after another suffix
-)
+// oneOffSuffix ends the name of the NetworkPolicy that confines the one-off Pods of a service.
+const oneOffSuffix = "-run"
 
 // confine adds the policies that apply rules to the replicas of a service and to its one-off Pods. key is the
 // service's key that calls for them.
@@ -285,6 +279,6 @@ func (c *converter) confine(s types.ServiceConfig, key, suffix string, rules net
 	at := c.sources.at("services", s.Name, key)
 	c.policy(at, app+suffix, selecting("app", app), rules)
 	if c.net != nil {
-		c.policy(at, app+suffix+oneOffSuffix, selecting(OneOffOf, app), rules)
+		c.policy(at, app+suffix+oneOffSuffix, selecting(composenet.LabelOneOffOf, app), rules)
 	}
 }

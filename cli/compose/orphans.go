@@ -52,7 +52,7 @@ func (m *Manifest) BelongsToService(kind, name string) bool {
 			return true
 		}
 		name = strings.TrimSuffix(name, oneOffSuffix)
-		for _, rule := range []string{publishedSuffix, closedSuffix, composenet.SealedSuffix, routerSuffix} {
+		for _, rule := range []string{publishedSuffix, composenet.ClosedSuffix, composenet.SealedSuffix, routerSuffix} {
 			if service, ok := strings.CutSuffix(name, rule); ok && m.HasActive(service) {
 				return true
 			}

@@ -85,6 +85,10 @@ func (s *Server) TakeRefused() []Refused {
 
 // resolveUpstream is like via.resolve, but returns nil for a closed client.
 func (s *Server) resolveUpstream(via *forwarder, src netip.Addr, req *dns.Msg) *dns.Msg {
+	if client := s.clients.get(src); client != nil && client.forwarder == nil {
+		return nil // it is sealed
+	}
+
 	s.closed.mu.RLock()
 	c := s.closed.byAddr[src]
 	s.closed.mu.RUnlock()

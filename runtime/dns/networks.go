@@ -22,6 +22,7 @@ type Client struct {
 	Links     map[string]string // maps a lowercase alias to a name or an address
 	Subnets   bool              // it gets Record.InSubnet
 	Private   bool              // as in Scope; it has subnets of its own
+	Sealed    bool              // it cannot reach the outside, so the server's upstreams must not see its queries
 	// Upstreams, as host:port, replace the server's upstreams. Dial connects to them from the Pod's
 	// network namespace, so that loopback addresses refer to the Pod and the Pod's egress policies
 	// apply.
@@ -205,7 +206,7 @@ func (z *zone) clusterName(namespace, name string) string {
 // client is a Client with the forwarder for its external queries.
 type client struct {
 	Client
-	forwarder *forwarder
+	forwarder *forwarder // nil if it is sealed, and has no upstreams of its own
 }
 
 type clients struct {
@@ -227,6 +228,8 @@ func (s *Server) SetClients(all map[netip.Addr]Client) {
 	for addr, c := range all {
 		next[addr] = &client{Client: c, forwarder: s.forwarder}
 		switch old := s.clients.byAddr[addr]; {
+		case len(c.Upstreams) == 0 && c.Sealed:
+			next[addr].forwarder = nil
 		case len(c.Upstreams) == 0:
 		case old != nil && old.ID == c.ID && slices.Equal(old.Upstreams, c.Upstreams):
 			next[addr].forwarder = old.forwarder

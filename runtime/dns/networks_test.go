@@ -64,7 +64,7 @@ func TestClientsResolveTheirNetworks(t *testing.T) {
 		"api": scopedEntry("dev", "api", "10.96.0.5", "dev_default"), "queue": scopedEntry("dev", "queue", "10.96.0.6", "dev_default"),
 		"plain": {Name: "plain.shop.svc", Addrs: addrs("10.96.0.7")}, "fixed": fixed,
 	})
-	const web, worker, blog = "10.64.0.1", "10.64.0.2", "10.64.0.3"
+	const web, worker, blog, sealed = "10.64.0.1", "10.64.0.2", "10.64.0.3", "10.64.0.4"
 	s.SetClients(map[netip.Addr]Client{
 		netip.MustParseAddr(web): {
 			Namespace: "shop", Service: "web", Networks: []string{"shop_front", "proxy"},
@@ -74,7 +74,8 @@ func TestClientsResolveTheirNetworks(t *testing.T) {
 			Namespace: "shop", Service: "worker", Networks: []string{"shop_front", "shop_back"},
 			Upstreams: []string{"192.0.2.54:53"}, Dial: dialZone(map[string]string{"example.com.": "203.0.113.1", "nas.": "203.0.113.2"}),
 		},
-		netip.MustParseAddr(blog): {Namespace: "blog", Networks: []string{"proxy"}},
+		netip.MustParseAddr(blog):   {Namespace: "blog", Networks: []string{"proxy"}},
+		netip.MustParseAddr(sealed): {Namespace: "shop", Networks: []string{"shop_back"}, Sealed: true},
 	})
 	check := func(why, src, name string, kind uint16, want string) {
 		t.Helper()
@@ -111,6 +112,8 @@ func TestClientsResolveTheirNetworks(t *testing.T) {
 		{"own upstream", worker, "example.com.", "203.0.113.1"},
 		{"single label, own upstream", worker, "nas.", "203.0.113.2"},
 		{"single label, node's upstream", web, "nas.", "NXDOMAIN"},
+		{"sealed, own network", sealed, "db.", "10.96.0.2"},
+		{"sealed, public name", sealed, "example.com.", "SERVFAIL"},
 	} {
 		check(tt.why, tt.src, tt.name, dns.TypeA, tt.want)
 	}

@@ -109,7 +109,7 @@ func TestMoveKeepsUFWDocker(t *testing.T) {
 
 	s.step("the port is closed while the rules are missing", func() {
 		s.sh("iptables -F DOCKER-USER")
-		s.awaitScript("skein status -o json | grep 'skein keeps them closed over IPv4: 8081/tcp (notes)'")
+		s.awaitScript("skein status -o json | grep 'skein keeps them closed: 8081/tcp (notes)'")
 		awaitNeighbor(false)
 
 		s.sh("ufw reload")

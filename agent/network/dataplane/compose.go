@@ -12,10 +12,12 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
+	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/autoscaling"
 	"github.com/skein-dev/skein/agent/object/networking"
 	"github.com/skein-dev/skein/agent/object/podspec"
 	"github.com/skein-dev/skein/consensus/state"
+	"github.com/skein-dev/skein/internal/project/composenet"
 	"github.com/skein-dev/skein/runtime/dns"
 	"github.com/skein-dev/skein/runtime/loadbalancer"
 )
@@ -54,22 +56,30 @@ func (a attachment) equal(b attachment) bool {
 	return slices.Equal(a.networks, b.networks) && maps.Equal(a.links, b.links) && slices.Equal(a.upstreams, b.upstreams)
 }
 
-// dnsClients returns the local Pods that are on Compose networks. The caller holds mu.
+// dnsClients returns the local Pods that are on Compose networks, or on none at all. The caller holds mu.
 func (t *DataPlane) dnsClients() map[netip.Addr]dns.Client {
 	out := map[netip.Addr]dns.Client{}
 	for uid, l := range t.localPods {
-		if len(l.networks) == 0 {
+		sealed := t.model.isConfined(l, composenet.SealedSuffix) || t.model.isConfined(l, composenet.ClosedSuffix)
+		if len(l.networks) == 0 && !sealed {
 			continue
 		}
 		out[l.Addr] = dns.Client{
 			ID: uid, Namespace: l.namespace, Service: l.labels[labelService], Networks: l.networks, Links: l.links, Upstreams: l.upstreams,
-			Subnets: t.model.projects[l.namespace].UsesSubnets(), Private: t.model.isCopy(l.namespace),
+			Subnets: t.model.projects[l.namespace].UsesSubnets(), Private: t.model.isCopy(l.namespace), Sealed: sealed,
 			Dial: func(ctx context.Context, network, addr string) (net.Conn, error) {
 				return t.cfg.DialFrom(ctx, uid, network, addr)
 			},
 		}
 	}
 	return out
+}
+
+// isConfined reports whether the Compose service of a Pod has the egress policy with a suffix.
+func (m *model) isConfined(l localPod, suffix string) bool {
+	service := cmp.Or(l.labels[labelService], l.labels[composenet.LabelOneOffOf])
+	policy := m.policies[state.Key{Kind: object.KindResolvedNetworkPolicy, Namespace: l.namespace, Name: service + suffix}]
+	return policy != nil && policy.Spec.Egress != nil && m.projects[l.namespace] != nil
 }
 
 // isCompose reports whether a Service accepts connections before its Pods are healthy. Services of

@@ -13,6 +13,7 @@ import (
 	"github.com/skein-dev/skein/agent/cluster/lease"
 	"github.com/skein-dev/skein/agent/object/networking"
 	"github.com/skein-dev/skein/consensus/state"
+	"github.com/skein-dev/skein/internal/project/composenet"
 	"github.com/skein-dev/skein/runtime/container"
 	"github.com/skein-dev/skein/runtime/dns"
 	"github.com/skein-dev/skein/runtime/loadbalancer"
@@ -98,11 +99,14 @@ type Config struct {
 	Network uint32     // the cluster's network ID; see overlay.Config
 	Ranges  networking.Ranges
 	Mode    overlay.Mode
-	Key     *ecdh.PrivateKey // encrypts traffic to other nodes; nil disables encryption
-	Replica Replica
-	Table   Table
-	Overlay Overlay
-	Names   Names
+	// IsProtected reports whether the host's firewall has its rules for a restricted port. After a change,
+	// call UpdateRelay. If it is nil, all ports are protected.
+	IsProtected func(composenet.Port) bool
+	Key         *ecdh.PrivateKey // encrypts traffic to other nodes; nil disables encryption
+	Replica     Replica
+	Table       Table
+	Overlay     Overlay
+	Names       Names
 	// SelfTest adds the probe namespaces of the network self-test.
 	SelfTest bool
 	// Sandboxes lists the sandboxes left by a previous run of the agent.

@@ -10,6 +10,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -25,6 +26,7 @@ import (
 	"github.com/skein-dev/skein/agent/object/networking"
 	"github.com/skein-dev/skein/agent/object/projectnetwork"
 	"github.com/skein-dev/skein/consensus/state"
+	"github.com/skein-dev/skein/internal/project/composenet"
 	logv1 "github.com/skein-dev/skein/proto/log/v1"
 	"github.com/skein-dev/skein/runtime/container"
 	"github.com/skein-dev/skein/runtime/loadbalancer"
@@ -34,13 +36,14 @@ import (
 // A fixture holds a store and one node's data plane.
 type fixture struct {
 	*testing.T
-	store   *state.Store
-	index   uint64
-	table   *dataplanetest.Table
-	overlay *dataplanetest.Fabric
-	names   *dataplanetest.Names
-	relay   dataplanetest.Relay
-	dp      *DataPlane
+	protected atomic.Bool // the firewall has the rules for restricted ports
+	store     *state.Store
+	index     uint64
+	table     *dataplanetest.Table
+	overlay   *dataplanetest.Fabric
+	names     *dataplanetest.Names
+	relay     dataplanetest.Relay
+	dp        *DataPlane
 
 	mu          sync.Mutex
 	suspects    []string
@@ -68,7 +71,8 @@ func newFixtureWithTable(t *testing.T, store *state.Store, index uint64, table *
 	w := &fixture{T: t, store: store, index: index, table: table, overlay: &dataplanetest.Fabric{}, names: &dataplanetest.Names{}, changed: make(chan struct{}), brokenLinks: make(chan loadbalancer.Pod)}
 	w.dp = New(Config{
 		Node: "n1", Address: netip.MustParseAddr("192.0.2.1"), Port: 30021, Replica: w, Table: w.table, Overlay: w.overlay, Names: w.names,
-		Relay: &w.relay, Format: func() uint32 { return projectnetwork.Format },
+		IsProtected: func(composenet.Port) bool { return w.protected.Load() },
+		Relay:       &w.relay, Format: func() uint32 { return projectnetwork.Format },
 		Sandboxes: func(context.Context) ([]container.Sandbox, error) { return sandboxes, nil },
 		Suspects: func() []string {
 			w.mu.Lock()

@@ -110,6 +110,9 @@ func (t *DataPlane) applyBatch(ctx context.Context, b state.Batch) (rerouted boo
 		routerMoved = t.changeRouterFrontends(&change)
 	}
 	t.touchIsolatedBackends(diff.policies)
+	if len(diff.policies) > 0 {
+		t.cfg.Names.SetClients(t.dnsClients())
+	}
 	if len(diff.policies) > 0 || diff.projects || diff.openPorts || (diff.nodes || diff.gateways || routerMoved) && t.model.hasPolicies() {
 		policy := t.policy()
 		change.Policy = &policy

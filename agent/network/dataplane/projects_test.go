@@ -212,6 +212,9 @@ func (w *fixture) relayPorts() any {
 	return strings.Join(out, " ")
 }
 
+// loopbackPorts are the relay's ports for publishedService.
+const loopbackPorts = "127.0.0.1:80/TCP>192.0.2.1:80 127.0.1.1:80/TCP>192.0.2.1:80"
+
 func TestRelayPorts(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -219,7 +222,7 @@ func TestRelayPorts(t *testing.T) {
 		names := composeService()
 		published := publishedService()
 		w.put(names, published)
-		w.expectEqual("without IPv6", "127.0.0.1:80/TCP>192.0.2.1:80", w.relayPorts)
+		w.expectEqual("without IPv6", loopbackPorts, w.relayPorts)
 
 		hostIsLocal := func() any { return w.relay.Config().Ports[0].HostIsLocal }
 		w.expectEqual("HostIsLocal outside a project", false, hostIsLocal)
@@ -231,7 +234,7 @@ func TestRelayPorts(t *testing.T) {
 		names.Annotations[composenet.AnnotationIPv6Ports] = "[::]:80/TCP,[::]:8081/TCP"
 		w.put(names)
 		w.expectEqual("another project's port stays closed",
-			"127.0.0.1:80/TCP>192.0.2.1:80 127.0.0.1:8081/TCP>127.0.0.1:8081 [::]:80/TCP>192.0.2.1:80", w.relayPorts)
+			"127.0.0.1:80/TCP>192.0.2.1:80 127.0.0.1:8081/TCP>127.0.0.1:8081 127.0.1.1:80/TCP>192.0.2.1:80 [::]:80/TCP>192.0.2.1:80", w.relayPorts)
 		w.endPod(other)
 
 		published.Annotations = map[string]string{composenet.AnnotationIPv6Only: "http"}
@@ -243,6 +246,41 @@ func TestRelayPorts(t *testing.T) {
 		w.put(published, project("default", composenet.ProjectSpec{Origin: &composenet.Origin{Node: "n1", Relayed: true}}))
 		w.expectEqual("source ranges, behind the host's firewall", "0.0.0.0:80/TCP>192.0.2.1:80", w.relayPorts)
 	})
+}
+
+func TestRestrictedPortHasNoIPv6WithoutItsRules(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		w := newFixture(t)
+		names := composeService()
+		names.Annotations[composenet.AnnotationIPv6Ports] = "[::]:80/TCP"
+		origin := &composenet.Origin{Node: "n1", RestrictedPorts: []composenet.Port{{Number: 80, Protocol: "TCP"}}}
+		w.put(names, publishedService(), project("default", composenet.ProjectSpec{Origin: origin}))
+		w.expectEqual("without the rules", loopbackPorts, w.relayPorts)
+
+		w.protected.Store(true)
+		w.dp.UpdateRelay()
+		w.expectEqual("with the rules", loopbackPorts+" [::]:80/TCP>192.0.2.1:80", w.relayPorts)
+	})
+}
+
+func TestConfinedServiceIsSealedInDNS(t *testing.T) {
+	t.Parallel()
+	for _, suffix := range []string{composenet.SealedSuffix, composenet.ClosedSuffix} {
+		synctest.Test(t, func(t *testing.T) {
+			w := newFixture(t)
+			w.put(project("default", composenet.ProjectSpec{Isolated: true}))
+			w.startPod(memberPod("default", "web", "back"), webPod)
+			sealed := func() any { return w.names.Clients()[netip.MustParseAddr(webPod)].Sealed }
+			w.expectEqual("without a policy", false, sealed)
+
+			w.put(&object.ResolvedNetworkPolicy{
+				ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: "web" + suffix},
+				Spec:       networking.ResolvedNetworkPolicySpec{Egress: &[]object.ResolvedRule{}},
+			})
+			w.expectEqual("with the policy "+suffix, true, sealed)
+		})
+	}
 }
 
 func TestRestrictedPortOpensOnlyOnItsNode(t *testing.T) {

@@ -20,7 +20,10 @@ import (
 // RelayAddr is where the relay accepts the connections that wait for a trial. Every node has it.
 var RelayAddr = netip.MustParseAddrPort("169.254.53.81:7481")
 
-var localhost = netip.AddrFrom4([4]byte{127, 0, 0, 1})
+var (
+	localhost = netip.AddrFrom4([4]byte{127, 0, 0, 1})
+	ownName   = netip.AddrFrom4([4]byte{127, 0, 1, 1}) // Debian and Ubuntu resolve the host's name to it
+)
 
 // Relay serves ports from sockets of the host. It is implemented by relay.Supervisor.
 type Relay interface {
@@ -98,17 +101,37 @@ func (t *DataPlane) relayPorts() []relay.Port {
 			add(cmp.Or(f.Addr, netip.IPv4Unspecified()), f)
 		case !f.Addr.IsValid():
 			add(localhost, f)
+			add(ownName, f)
 		}
 	}
 	for _, s := range t.model.services {
 		for _, b := range s.ipv6 {
-			if f, ok := targetOfBinding(published, s.Namespace, b); ok {
+			if f, ok := targetOfBinding(published, s.Namespace, b); ok && !t.lacksRules(s.Namespace, f) {
 				add(b.Addr.Addr(), f)
 			}
 		}
 	}
 
 	return slices.SortedFunc(maps.Values(ports), func(a, b relay.Port) int { return strings.Compare(a.String(), b.String()) })
+}
+
+// lacksRules reports whether a port is restricted, and the firewall's rules for it are missing. The firewall
+// then closes the port over IPv4, but the relay's connections do not pass that rule.
+func (t *DataPlane) lacksRules(namespace string, f loadbalancer.Frontend) bool {
+	origin := t.model.origin(namespace)
+	if t.cfg.IsProtected == nil || origin.Relayed || !origin.Restricts(portOf(f)) {
+		return false
+	}
+	return !t.cfg.IsProtected(portOf(f))
+}
+
+// UpdateRelay reads Config.IsProtected again.
+func (t *DataPlane) UpdateRelay() {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if t.initialized && t.tableErr == nil {
+		t.updateRelay()
+	}
 }
 
 // targetOfBinding returns the frontend of a namespace to which an IPv6 port leads.

@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"log/slog"
 	"net/netip"
+	"slices"
 	"sync"
 	"time"
 
@@ -18,6 +19,7 @@ import (
 	"github.com/skein-dev/skein/agent/object/core"
 	"github.com/skein-dev/skein/consensus/state"
 	"github.com/skein-dev/skein/internal/network/packetfilter"
+	"github.com/skein-dev/skein/internal/project/composenet"
 	"github.com/skein-dev/skein/internal/signals/notify"
 	"github.com/skein-dev/skein/runtime/firewall"
 	"github.com/skein-dev/skein/runtime/loadbalancer"
@@ -35,8 +37,10 @@ type Config struct {
 	// Synced is closed once Store reflects the cluster. Until then, File provides the restricted ports.
 	Synced <-chan struct{}
 	File   string
-	Now    func() time.Time
-	Logger *slog.Logger
+	// ProtectionChanged is called while the Keeper runs, after the results of Protects have changed. It may be nil.
+	ProtectionChanged func()
+	Now               func() time.Time
+	Logger            *slog.Logger
 }
 
 // A Keeper maintains skein's rules in the firewall of the agent's network namespace.
@@ -53,6 +57,7 @@ type Keeper struct {
 
 	mu        sync.Mutex
 	condition *corev1.NodeCondition // nil if there is no problem
+	protected []publishedPort       // those of restricted for which the owner's rules are loaded
 }
 
 // New returns a Keeper whose rules are in place, so that they precede the first Pod after a reboot.
@@ -138,7 +143,11 @@ func (k *Keeper) repair(ctx context.Context, due notify.Signal) {
 		case <-time.After(delay):
 		}
 
+		before := k.protected // only this goroutine writes it
 		repaired := k.sync(ctx)
+		if k.cfg.ProtectionChanged != nil && !slices.Equal(before, k.protected) {
+			k.cfg.ProtectionChanged()
+		}
 		repairs++
 		if !repaired {
 			repairs = 0
@@ -200,6 +209,10 @@ func (k *Keeper) syncChains(ctx context.Context) (found problem, repaired bool, 
 	}
 
 	unprotected := h.unprotected(k.restricted)
+	k.mu.Lock()
+	k.protected = slices.DeleteFunc(slices.Clone(k.restricted), func(p publishedPort) bool { return slices.Contains(unprotected, p) })
+	k.mu.Unlock()
+
 	if k.cfg.Manage {
 		for i, desired := range h.withChains(unprotected) {
 			updated, err := firewall.Update(ctx, dumps[i], desired)
@@ -252,6 +265,14 @@ func (k *Keeper) report(p problem) {
 		k.cfg.Logger.Warn("the host firewall needs attention", "reason", p.reason, "detail", p.text)
 	}
 	k.changed.Notify()
+}
+
+// Protects reports whether the owner's rules for a restricted port are loaded. If the rules for IPv4 are
+// missing, as on a rebuilt server, so are presumably those for IPv6.
+func (k *Keeper) Protects(port composenet.Port) bool {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	return slices.ContainsFunc(k.protected, func(p publishedPort) bool { return p.composePort() == port })
 }
 
 // AddTo adds the Keeper's settings and its problem to the node's status.

@@ -23,6 +23,7 @@ import (
 	"github.com/skein-dev/skein/agent/object/core"
 	"github.com/skein-dev/skein/consensus/state"
 	"github.com/skein-dev/skein/internal/network/packetfilter"
+	"github.com/skein-dev/skein/internal/project/composenet"
 	"github.com/skein-dev/skein/runtime/firewall"
 )
 
@@ -258,15 +259,23 @@ func TestRestrictedPortIsClosedUntilItsRulesAreLoaded(t *testing.T) {
 	n.restrict()
 	k := n.start()
 	n.expect("the visitor", n.visitor, podPort, false)
-	if got := conditionOf(k).Message; !strings.Contains(got, "skein keeps them closed over IPv4: 8081/tcp (blog)") {
+	if got := conditionOf(k).Message; !strings.Contains(got, "skein keeps them closed: 8081/tcp (blog)") {
 		t.Errorf("the condition's message is %q", got)
 	}
 
 	sh(t, startDocker)
 	n.expect("the visitor", n.visitor, podPort, false)
 
+	port := composenet.Port{Number: 8081, Protocol: "TCP"}
+	if k.Protects(port) {
+		t.Error("the port counts as protected without its rules")
+	}
+
 	sh(t, onlyLAN)
 	n.await("the problem to end", func() bool { return conditionOf(k).Reason == "" })
+	if !k.Protects(port) {
+		t.Error("the port does not count as protected")
+	}
 	n.expect("the visitor", n.visitor, podPort, false)
 	n.expect("the neighbor", n.neighbor, podPort, true)
 

@@ -27,6 +27,10 @@ type publishedPort struct {
 	Target    uint16 `json:"target"`
 }
 
+func (p publishedPort) composePort() composenet.Port {
+	return composenet.Port{Number: p.Number, Protocol: strings.ToUpper(p.Protocol)}
+}
+
 func (k *Keeper) selectors() []state.Selector {
 	return []state.Selector{
 		{Kind: object.KindProjectNetwork},
@@ -74,7 +78,7 @@ func (k *Keeper) restrictedPorts() []publishedPort {
 		}
 
 		for _, port := range k.publishedPorts(row.Key.Namespace) {
-			if slices.Contains(origin.RestrictedPorts, composenet.Port{Number: port.Number, Protocol: strings.ToUpper(port.Protocol)}) {
+			if origin.Restricts(port.composePort()) {
 				ports = append(ports, port)
 			}
 		}

@@ -113,7 +113,7 @@ func describe(ports []publishedPort) string {
 func unprotectedProblem(ports []publishedPort, isClosed bool) problem {
 	effect := "any client can reach them"
 	if isClosed {
-		effect = "skein keeps them closed over IPv4"
+		effect = "skein keeps them closed"
 	}
 	return problem{core.ReasonRestrictionMissing, fmt.Sprintf(
 		`the rules that restricted these ports in Docker are missing, so %s: %s; load the rules, or remove a port from restrictedPorts with "skein edit projectnetwork project -n %s"`,

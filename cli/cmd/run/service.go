@@ -25,6 +25,7 @@ import (
 	"github.com/skein-dev/skein/cli/internal/resource"
 	"github.com/skein-dev/skein/cli/internal/spec"
 	"github.com/skein-dev/skein/cli/internal/target"
+	"github.com/skein-dev/skein/internal/project/composenet"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
@@ -227,7 +228,7 @@ func (p *podOverrides) manifest(service map[string]any, namespace string) (docum
 
 	labels, _ := output.Field(template, "metadata", "labels").(map[string]any)
 	if app, labeled := labels["app"]; labeled && labels[compose.PartOf] == namespace {
-		labels[compose.OneOffOf] = app // for the NetworkPolicies that confine the service
+		labels[composenet.LabelOneOffOf] = app // for the NetworkPolicies that confine the service
 	}
 	selector, _ := output.Field(service, "spec", "selector", "matchLabels").(map[string]any)
 	maps.DeleteFunc(labels, func(key string, _ any) bool {

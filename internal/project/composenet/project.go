@@ -24,6 +24,12 @@ const AnnotationAddsToProject = "skein.dev/adds-to-project"
 // these are all internal.
 const SealedSuffix = "-internal"
 
+// ClosedSuffix is like SealedSuffix, for a service with "network_mode: none".
+const ClosedSuffix = "-closed"
+
+// LabelOneOffOf replaces the label "app" on a one-off Pod, which must not count as a replica.
+const LabelOneOffOf = "compose.skein.dev/one-off-of"
+
 // A Project describes the network of one Compose project.
 type Project struct {
 	Spec   ProjectSpec   `json:"spec"`
