@@ -16,6 +16,7 @@ import (
 
 	"github.com/skein-dev/skein/agent/object/core"
 	"github.com/skein-dev/skein/agent/object/podspec"
+	"github.com/skein-dev/skein/agent/object/release"
 	"github.com/skein-dev/skein/runtime/container"
 	"github.com/skein-dev/skein/runtime/image"
 )
@@ -322,18 +323,21 @@ const defaultPIDs = podspec.DefaultPIDs
 
 func applySecurity(spec *container.Spec, pod *corev1.Pod, c *corev1.Container) error {
 	sc := effectiveSecurityContext(pod.Spec.SecurityContext, c.SecurityContext)
+
+	// In Docker, "user: UID:GID" drops the groups that the image gives to that user. Kubernetes keeps them.
+	keepsImageGroups := !release.IsService(pod.Namespace, &pod.ObjectMeta)
 	if user := podspec.UserOf(pod.Annotations, c.Name); user != "" {
 		spec.User = user
 	} else if sc.RunAsUser != nil {
 		spec.User = strconv.FormatInt(*sc.RunAsUser, 10)
 		if sc.RunAsGroup != nil {
 			spec.User += ":" + strconv.FormatInt(*sc.RunAsGroup, 10)
-			spec.UserGroups = true
+			spec.UserGroups = keepsImageGroups
 		}
 	} else if sc.RunAsGroup != nil {
 		user, _, _ := strings.Cut(cmp.Or(spec.User, "0"), ":")
 		spec.User = user + ":" + strconv.FormatInt(*sc.RunAsGroup, 10)
-		spec.UserGroups = true
+		spec.UserGroups = keepsImageGroups
 	}
 	if sc.RunAsNonRoot != nil && *sc.RunAsNonRoot {
 		user, _, _ := strings.Cut(spec.User, ":")

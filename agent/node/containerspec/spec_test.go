@@ -11,6 +11,7 @@ import (
 	"k8s.io/apimachinery/pkg/api/resource"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"github.com/skein-dev/skein/agent/object/release"
 	"github.com/skein-dev/skein/runtime/container"
 	"github.com/skein-dev/skein/runtime/image"
 )
@@ -162,6 +163,17 @@ func TestRunAsGroupKeepsImageGroups(t *testing.T) {
 		if got, err := ContainerSpec(podWith(c), &c, image.Config{User: "redis:redis"}, NodeContext{}); err != nil || got.UserGroups != tt.want {
 			t.Errorf("%s: UserGroups = %v, error %v; want %v", name, got.UserGroups, err, tt.want)
 		}
+	}
+}
+
+func TestComposeServiceWithAGroupDropsImageGroups(t *testing.T) {
+	c := corev1.Container{Name: "c", Command: []string{"/x"}, SecurityContext: &corev1.SecurityContext{RunAsUser: ptr(int64(7)), RunAsGroup: ptr(int64(8))}}
+	pod := podWith(c)
+	pod.Labels = map[string]string{release.LabelProject: pod.Namespace}
+	pod.Annotations = map[string]string{release.AnnotationImageDigests: "c=sha256:0"}
+
+	if got, err := ContainerSpec(pod, &c, image.Config{}, NodeContext{}); err != nil || got.UserGroups {
+		t.Errorf("UserGroups = %v, error %v; want false", got.UserGroups, err)
 	}
 }
 
