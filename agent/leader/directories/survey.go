@@ -185,7 +185,8 @@ func (p *project) claimMember(name string) directory.Member {
 func (p *project) leave() (paths []string) {
 	for name, writable := range object.MountsOf(nil, p.workloads...).HostPaths {
 		name = path.Clean(name)
-		if !writable || p.excludes(name) {
+		isOnlyRead := !writable && !p.writesThroughParent(name)
+		if isOnlyRead || p.excludes(name) {
 			paths = append(paths, name)
 		}
 	}
@@ -196,6 +197,24 @@ func (p *project) leave() (paths []string) {
 	}
 	slices.Sort(paths)
 	return slices.Compact(paths)
+}
+
+// writesThroughParent reports whether a workload can write to a host path that it does not mount itself. An
+// application may write to ./data, while a web server reads ./data/uploads.
+func (p *project) writesThroughParent(name string) bool {
+	return slices.ContainsFunc(p.workloads, func(w object.Object) bool {
+		hasParent := false
+		for mounted, writable := range object.MountsOf(nil, w).HostPaths {
+			mounted = path.Clean(mounted)
+			if mounted == name {
+				return false
+			}
+			if writable && inplace.Within(name, mounted) {
+				hasParent = true
+			}
+		}
+		return hasParent
+	})
 }
 
 // written returns the host paths that the project writes to, or will once it is up again.

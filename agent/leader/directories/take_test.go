@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/google/go-cmp/cmp"
+	appsv1 "k8s.io/api/apps/v1"
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
@@ -104,7 +105,13 @@ func TestDirectoriesWithoutSnapshotAreNoError(t *testing.T) {
 
 func TestNodesLearnWhichPathsToLeave(t *testing.T) {
 	run(t, func(w *world) {
-		w.Deploy("reader", 1, "reader:v1", mounts("n1", "/srv/db/conf", true))
+		w.Deploy("reader", 1, "reader:v1", mounts("n1", "/srv/db/uploads", true)) // db writes to it
+		w.Deploy("app", 1, "app:v1", mounts("n1", "/srv/app", false), func(d *appsv1.Deployment) {
+			spec := &d.Spec.Template.Spec
+			source := corev1.VolumeSource{HostPath: &corev1.HostPathVolumeSource{Path: "/srv/app/conf"}}
+			spec.Volumes = append(spec.Volumes, corev1.Volume{Name: "conf", VolumeSource: source})
+			spec.Containers[0].VolumeMounts = append(spec.Containers[0].VolumeMounts, corev1.VolumeMount{Name: "conf", MountPath: "/data/conf", ReadOnly: true})
+		})
 		w.Put(&corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: "other", UID: "other"}})
 		for name, node := range map[string]string{"here": "n1", "elsewhere": "n2"} {
 			neighbor := w.Deployment("db")
@@ -116,7 +123,7 @@ func TestNodesLearnWhichPathsToLeave(t *testing.T) {
 		w.snapshot("a", "/srv/db")
 
 		set := w.nodes["n1"].lastSet
-		if !slices.Equal(set.GetLeave(), []string{"/srv/db/conf"}) || !slices.Equal(set.GetForeign(), []string{"/srv/db/here"}) {
+		if !slices.Equal(set.GetLeave(), []string{"/srv/app/conf"}) || !slices.Equal(set.GetForeign(), []string{"/srv/db/here"}) {
 			t.Errorf("n1 is to leave %q, and knows the foreign paths %q", set.GetLeave(), set.GetForeign())
 		}
 	})
