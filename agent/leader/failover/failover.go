@@ -152,7 +152,7 @@ func (p *predictor) predict(node string) *skeinv1.NodeFailover {
 			out.Problems++
 		}
 	}
-	out.Addresses = p.describeAddresses(out)
+	out.Addresses = append(p.describeAddresses(out), p.describeRestrictedPorts(out.GetNode())...)
 	for _, a := range out.GetAddresses() {
 		if a.GetProblem() {
 			out.Problems++
