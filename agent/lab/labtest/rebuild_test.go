@@ -169,6 +169,20 @@ func TestRebuildWaitsForAMissingPath(t *testing.T) {
 	c.sh(`skein exec app -- sh -c 'cat /data/wiki.db /media/a'`, "second\nphoto")
 }
 
+// The lab's nodes share the machine's /etc, so the test only names a path there, and the node must not create it.
+func TestRebuildWaitsForAPathAmongSystemFiles(t *testing.T) {
+	c := startCheckoutLab(t, 1).inSubdirectory(`{name: wiki, services: {app: {image: "shell:1", volumes: [
+		"./data:/data", "/etc/passwd:/host/passwd:ro",
+		{type: bind, source: /etc/skein-test-missing.conf, target: /app.conf, read_only: true, bind: {create_host_path: false}}]}}}`)
+	c.sh("mkdir data; echo first >data/wiki.db; skein apply --in-place --node n1 --no-wait")
+	c.sh("skein backup create ../backups" + rebuildPassphrase)
+
+	out := c.loseServer(1).exits(1, "skein backup restore backups --passphrase-file pass", "lacks /etc/skein-test-missing.conf", "no service that mounts it can start")
+	if strings.Contains(out, "lacks /etc/passwd") {
+		t.Error("the restore reports a file that the new server has")
+	}
+}
+
 func TestRebuildKeepsADirectorySharedThroughALink(t *testing.T) {
 	c := startCheckoutLab(t, 1).inSubdirectory(`{name: wiki, services: {
 		app: {image: "shell:1", volumes: ["./media:/media"]},

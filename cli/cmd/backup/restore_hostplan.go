@@ -154,7 +154,8 @@ func (h *hostRestore) printSetAside(call *hostCall, asides map[string]string) {
 func (h *hostRestore) gapErrors(c *cli.Context) (errs []error) {
 	for _, p := range h.lackingPaths() {
 		waits := slices.ContainsFunc(mountsIn(p), func(name string) bool { return slices.Contains(h.empty, name) })
-		if isStoredElsewhere(p) && !waits {
+		isOmitted := isStoredElsewhere(p) || h.isAmongSystemFiles(p)
+		if isOmitted && !waits {
 			continue
 		}
 

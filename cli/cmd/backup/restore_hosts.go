@@ -8,6 +8,7 @@ import (
 
 	"github.com/skein-dev/skein/cli/internal/clierr"
 	"github.com/skein-dev/skein/internal/backup/clusterbackup"
+	"github.com/skein-dev/skein/internal/project/hostpaths"
 	"github.com/skein-dev/skein/internal/project/inplace"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
@@ -90,7 +91,7 @@ func (h *hostRestore) callFor(node string) *hostCall {
 func (h *hostRestore) lackingPaths() []clusterbackup.UnsavedPath {
 	paths := slices.Clone(h.backup.Contents.MissingPaths)
 	for _, p := range h.backup.Contents.OmittedPaths {
-		if isStoredElsewhere(p) {
+		if isStoredElsewhere(p) || h.isAmongSystemFiles(p) {
 			paths = append(paths, p)
 		}
 	}
@@ -99,6 +100,18 @@ func (h *hostRestore) lackingPaths() []clusterbackup.UnsavedPath {
 
 // isStoredElsewhere reports whether the backup has left a path out, although its services need the files.
 func isStoredElsewhere(p clusterbackup.UnsavedPath) bool { return p.Undecided || p.Network }
+
+// isAmongSystemFiles reports whether a path was left out with the operating system, although the user may have
+// created it, as with /etc/myapp.conf.
+func (h *hostRestore) isAmongSystemFiles(p clusterbackup.UnsavedPath) bool {
+	if !hostpaths.Within(p.Path, "/etc") && !hostpaths.Within(p.Path, "/usr") {
+		return false
+	}
+	return !slices.ContainsFunc(p.Uses, func(use clusterbackup.PathUse) bool {
+		directory := cmp.Or(h.plan.GetDirectories()[use.Namespace], "/")
+		return !hostpaths.IsSystem(p.Path, directory) // the user has excluded it
+	})
+}
 
 // mountsIn returns the parts of an unsaved path that services mount, or that are below their mounts.
 func mountsIn(p clusterbackup.UnsavedPath) (mounts []string) {
