@@ -5,6 +5,7 @@ package hostjobs
 import (
 	"bytes"
 	"cmp"
+	"fmt"
 	"os"
 	"path"
 	"path/filepath"
@@ -320,18 +321,21 @@ func (s *search) report(file string, l line, changes []change) {
 	slices.SortStableFunc(changes, func(a, b change) int { return b.start - a.start })
 	job := Job{File: file, Line: l.number, Text: l.text, Replacement: l.text}
 	limit := len(l.text)
+	needsAdvice := slices.ContainsFunc(changes, func(c change) bool { return c.advice != "" })
 	var namespaces, advice []string
 	for _, c := range changes {
 		namespaces = append(namespaces, c.namespace)
 		switch {
 		case c.advice != "":
 			advice = append(advice, c.advice)
+		case needsAdvice: // the line gets no replacement, so the advice must cover this command too
+			advice = append(advice, fmt.Sprintf(`change "%s" to "%s"`, l.text[c.start:c.end], c.text))
 		case c.end <= limit:
 			job.Replacement = job.Replacement[:c.start] + c.text + job.Replacement[c.end:]
 			limit = c.start
 		}
 	}
-	if len(advice) > 0 {
+	if needsAdvice {
 		slices.Reverse(advice)
 		job.Replacement = ""
 		job.Advice = strings.Join(slices.Compact(advice), "; ")

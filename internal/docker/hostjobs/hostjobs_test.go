@@ -66,6 +66,8 @@ func TestCommands(t *testing.T) {
 		`for f in /home/ana/*/compose.yaml; do docker compose -f "$f" restart; done`:   `for notes, use "skein -p notes restart"`,
 		`for d in blog wiki; do cd /home/ana/$d; docker compose restart; done`:         "",
 
+		`docker exec notes_db dump && docker cp notes_db:/dump /srv`: `change "docker exec notes_db" to "skein -p notes exec -T db --"`,
+
 		`docker rm $(docker ps -aq -f status=exited)`:                      "",
 		`docker run --rm -v notes_data:/v:ro busybox tar c /v`:             "",
 		`docker run --mount src=notes_data,dst=/v,readonly busybox true`:   "",
