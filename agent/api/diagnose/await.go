@@ -308,7 +308,7 @@ func (dg *Diagnoser) progressByKind(kind *object.Kind, row *state.Row, scaled bo
 	case !scaled:
 		dg.failIfPortClosed(&s, pods)
 		s.warnIfNotListening(pods)
-		s.warnAboutHostPaths(pods)
+		s.warnAboutHostPaths(pods, dg.Cfg.Now())
 	}
 	return s, nil
 }

@@ -90,7 +90,7 @@ func (dg *Diagnoser) deploymentProgress(d *appsv1.Deployment, req *skeinv1.Await
 		if !req.GetScaled() {
 			dg.failIfPortClosed(&s, pods)
 			s.warnIfNotListening(pods)
-			s.warnAboutHostPaths(pods)
+			s.warnAboutHostPaths(pods, dg.Cfg.Now())
 		}
 	}
 	return s, nil

@@ -1,6 +1,8 @@
 package diagnose
 
 import (
+	"time"
+
 	"fmt"
 
 	corev1 "k8s.io/api/core/v1"
@@ -24,14 +26,18 @@ func (o *Overview) addVanishedHostPath(pod *corev1.Pod) {
 }
 
 // warnAboutHostPaths adds a warning to a successful wait if a Pod has started on an empty host path.
-func (s *Progress) warnAboutHostPaths(pods []*corev1.Pod) {
+func (s *Progress) warnAboutHostPaths(pods []*corev1.Pod, now time.Time) {
 	if !s.Done || s.ExitCode != 0 {
 		return
 	}
 
 	for _, pod := range pods {
 		if c := core.PodCondition(pod, hostpaths.ConditionVanished); c.Message != "" && pod.DeletionTimestamp == nil {
-			s.Lines = append(s.Lines, "warning: "+c.Message)
+			warning := "warning: " + c.Message
+			s.Lines = append(s.Lines, warning)
+			if now.Sub(pod.CreationTimestamp.Time) > time.Minute { // an earlier wait has reported it
+				s.initial = append(s.initial, warning)
+			}
 			return
 		}
 	}
