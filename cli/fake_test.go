@@ -320,7 +320,7 @@ func (f *fake) Get(_ context.Context, req *skeinv1.GetRequest) (*skeinv1.GetResp
 		return resp, nil
 	case kind == "job" && strings.HasSuffix(req.GetLabelSelector(), ",app=reindex"): // a service that runs to completion
 		return &skeinv1.GetResponse{Table: &skeinv1.Table{Rows: []*skeinv1.TableRow{{Key: "default/reindex-1a2b"}}}}, nil
-	case req.GetName() == "ghost", req.GetName() == "reindex", req.GetName() == "ledger" && kind != "statefulset", kind == "namespace" && req.GetName() == "shpo", req.GetName() == "sidecar", f.currentMode() == "elsewhere" && kind == "namespace" && req.GetName() != "", req.GetName() == "exclusive" && req.GetNamespace() != "default", strings.HasPrefix(req.GetName(), "wbe"), req.GetName() == "shop" && kind == "pod", req.GetName() == "vpn" && kind == "pod":
+	case req.GetName() == "ghost", req.GetName() == "reindex", req.GetName() == "ledger" && kind != "statefulset", kind == "namespace" && req.GetName() == "shpo", req.GetName() == "sidecar", f.currentMode() == "elsewhere" && kind == "namespace" && req.GetName() != "", req.GetName() == "exclusive" && req.GetNamespace() != "default", req.GetName() == "stopped" && req.GetNamespace() != "default", strings.HasPrefix(req.GetName(), "wbe"), req.GetName() == "shop" && kind == "pod", req.GetName() == "vpn" && kind == "pod":
 		return nil, apiError(connect.CodeNotFound, clierr.ExitFailed, `list them with "skein get `+kind+`"`, "%s %q not found in namespace %s", kind, req.GetName(), req.GetNamespace())
 	}
 	if document := f.projectObjects(kind); document != "" && req.GetFormat() == skeinv1.Format_FORMAT_JSON {

@@ -23,7 +23,7 @@ import (
 // names refer to the project's services, as in docker compose. It does not switch in these cases:
 //
 //   - -n is given.
-//   - One of the names does not exist in the project, and none is a service of the Compose file.
+//   - The first name exists only in the default namespace, and is no service of the Compose file.
 //   - A name has the form KIND/NAME, and one of the names also exists in the default namespace.
 //
 // If a name exists in both namespaces, and the default one has Pods, it prints which namespace is used.
@@ -33,12 +33,7 @@ func EnterProject(s *cmdutil.Session, c *cli.Context, cluster *client.Cluster, n
 		return
 	}
 	if !hasAll(c.Context, cluster, project, names) {
-		// A service that is down must not be confused with a workload in the default namespace.
-		services := projectflags.LocalServices(s, c)
-		isService := func(name string) bool {
-			return !strings.Contains(name, "/") && slices.Contains(services, compose.Namespace(name))
-		}
-		if slices.ContainsFunc(names, isService) {
+		if meansProject(s, c, cluster, names[0]) { // a second name can be a container
 			cluster.Namespace = project
 		}
 		return
@@ -58,6 +53,20 @@ func EnterProject(s *cmdutil.Session, c *cli.Context, cluster *client.Cluster, n
 	if len(ambiguous) > 0 {
 		noteNamespace(s, ambiguous, cluster.Namespace, project, defaultNamespace)
 	}
+}
+
+// meansProject reports whether a name that may be missing refers to the project in the working directory. A
+// service that is down must not be confused with a workload in the default namespace.
+func meansProject(s *cmdutil.Session, c *cli.Context, cluster *client.Cluster, name string) bool {
+	if strings.Contains(name, "/") {
+		return false
+	}
+
+	services := projectflags.LocalServices(s, c)
+	if slices.Contains(services, compose.Namespace(name)) {
+		return true
+	}
+	return len(services) > 0 && !hasAll(c.Context, cluster, cluster.Namespace, []string{name}) // the error then names the project
 }
 
 // NoteProject prints how to select the Compose project in the working directory, if it is deployed

@@ -7,6 +7,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"syscall"
 
 	"github.com/skein-dev/skein/cli/internal/handover"
 	"github.com/skein-dev/skein/cli/internal/project/movein/plan"
@@ -38,6 +39,10 @@ func measure(ctx context.Context, volume dockerengine.Volume, mayBeTaken bool) (
 	counted := map[uint64]bool{}
 	err = filepath.Walk(out.Mountpoint, func(path string, info fs.FileInfo, err error) error {
 		if errors.Is(err, fs.ErrNotExist) && path != out.Mountpoint {
+			return nil
+		}
+		if errors.Is(err, syscall.ENAMETOOLONG) { // a rename moves such a tree too
+			out.Empty = false
 			return nil
 		}
 		if err != nil {
