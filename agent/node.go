@@ -166,8 +166,9 @@ func (g *nodeGroup) newDockerGuard() *dockerguard.Guard {
 		Report: func(ctx context.Context, namespace string, report *dockerproject.Status) error {
 			return g.api().DockerProjects.Report(ctx, namespace, report)
 		},
-		Runs: func(ctx context.Context, namespace string) bool { return g.RunsNamespace(ctx, namespace) },
-		Wake: func(namespace string) { g.WakeNamespace(namespace) },
+		Runs:         func(ctx context.Context, namespace string) bool { return g.RunsNamespace(ctx, namespace) },
+		Wake:         func(namespace string) { g.WakeNamespace(namespace) },
+		SubnetsTaken: g.network.dataplane.SetTakenSubnets,
 	})
 }
 

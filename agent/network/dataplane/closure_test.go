@@ -189,7 +189,7 @@ func TestHostPortsWaitWithoutTheirPod(t *testing.T) {
 		w.expectEqual("connections wait", true, func() any { return w.table.Pauses(public, netip.MustParseAddr(outsider)) })
 		loopback := loadbalancer.Frontend{Addr: localhost, Protocol: loadbalancer.TCP, Port: 8081}
 		w.expectEqual("the relay's connections wait", true, func() any { return w.table.Pauses(loopback, w.dp.cfg.Address) })
-		w.expectEqual("the relay's ports", "127.0.0.1:8080/TCP>192.0.2.1:8080 127.0.0.1:8081/TCP>127.0.0.1:8081", w.relayPorts)
+		w.expectEqual("the relay's ports", "127.0.0.1:8080/TCP>192.0.2.1:8080 127.0.0.1:8081/TCP>127.0.0.1:8081 127.0.1.1:8080/TCP>192.0.2.1:8080", w.relayPorts)
 
 		w.startPod(projectPod("new", private), "10.64.0.2")
 		w.remove(closureAt(""))

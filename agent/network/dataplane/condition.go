@@ -2,6 +2,7 @@ package dataplane
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 
 	corev1 "k8s.io/api/core/v1"
@@ -17,6 +18,7 @@ const maxCauses = 5
 // NodeConditions returns core.NodePortsDegraded, if it is true.
 func (t *DataPlane) NodeConditions() []corev1.NodeCondition {
 	causes, lacksIPv6 := t.relayFailures()
+	causes = append(causes, t.takenSubnetProblems()...)
 	if t.hidesVisitors() {
 		causes = append(causes, fmt.Sprintf("visitors who pass between nodes appear to come from a private address, "+
 			"because the host's firewall drops port %d (TCP and UDP) from %s", object.TunnelPort, t.cfg.Ranges.Pods()))
@@ -52,7 +54,7 @@ func (t *DataPlane) relayFailures() (causes []string, lacksIPv6 bool) {
 		switch {
 		case u.Reason == relay.ReasonNoIPv6:
 			lacksIPv6 = true
-		case u.Addr.Addr() == localhost && u.Target.Addr() != localhost: // a host program may keep such a port
+		case slices.Contains(loopbackAliases, u.Addr.Addr()) && u.Target.Addr() != u.Addr.Addr(): // a host program may keep such a port
 		default:
 			causes = append(causes, fmt.Sprintf("port %s is closed, because %s", u.Socket, u.Reason))
 		}

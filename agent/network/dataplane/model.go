@@ -44,6 +44,7 @@ type model struct {
 	dockerNetworks map[string]*projectnetwork.DockerNetwork
 	subnets        map[projectnetwork.Scope]projectnetwork.Subnet
 	hostGateways   []netip.Addr // those of the networks of this host's Docker engine
+	takenSubnets   []string     // see DataPlane.SetTakenSubnets
 }
 
 // A node holds the network settings of a cluster node.

@@ -176,6 +176,10 @@ func TestServicesHaveAddressesInSubnet(t *testing.T) {
 			w.expectEqual(fmt.Sprint("source of ", ends), want, func() any { return subnets.Sources[key] })
 		}
 
+		w.dp.SetTakenSubnets([]string{"front"})
+		w.expectEqual("host, with a taken subnet", "map[]", func() any { return w.table.Config().Subnets.Host })
+		w.expectEqual("condition", true, func() any { return strings.Contains(w.dp.NodeConditions()[0].Message, "another network in Docker") })
+
 		shop.Spec.ClusterAddresses = true
 		w.put(shop)
 		w.expectEqual("with cluster addresses", "{map[] map[] map[]}", func() any { return w.table.Config().Subnets })

@@ -20,10 +20,11 @@ import (
 // RelayAddr is where the relay accepts the connections that wait for a trial. Every node has it.
 var RelayAddr = netip.MustParseAddrPort("169.254.53.81:7481")
 
-var (
-	localhost = netip.AddrFrom4([4]byte{127, 0, 0, 1})
-	ownName   = netip.AddrFrom4([4]byte{127, 0, 1, 1}) // Debian and Ubuntu resolve the host's name to it
-)
+var localhost = netip.AddrFrom4([4]byte{127, 0, 0, 1})
+
+// loopbackAliases also have the ports that are published on all addresses. Debian and Ubuntu resolve the
+// host's name to 127.0.1.1.
+var loopbackAliases = []netip.Addr{localhost, netip.AddrFrom4([4]byte{127, 0, 1, 1})}
 
 // Relay serves ports from sockets of the host. It is implemented by relay.Supervisor.
 type Relay interface {
@@ -100,8 +101,11 @@ func (t *DataPlane) relayPorts() []relay.Port {
 		case p.Relayed:
 			add(cmp.Or(f.Addr, netip.IPv4Unspecified()), f)
 		case !f.Addr.IsValid():
-			add(localhost, f)
-			add(ownName, f)
+			for _, addr := range loopbackAliases {
+				if _, hasOwnPort := published[loadbalancer.Frontend{Addr: addr, Protocol: f.Protocol, Port: f.Port}]; !hasOwnPort {
+					add(addr, f)
+				}
+			}
 		}
 	}
 	for _, s := range t.model.services {

@@ -1,6 +1,7 @@
 package dataplane
 
 import (
+	"context"
 	"maps"
 	"net/netip"
 	"slices"
@@ -112,12 +113,41 @@ func (m *model) hostAliases() map[netip.Addr]netip.Addr {
 
 		for network := range s.networks {
 			addr := m.subnetAddrFor(s.Namespace, s.Namespace, s.Spec.Selector[labelService], network)
-			if addr.IsValid() && m.subnets[m.scope(s.Namespace, network)].Node == m.self {
+			isOwnSubnet := m.subnets[m.scope(s.Namespace, network)].Node == m.self && !slices.Contains(m.takenSubnets, network)
+			if addr.IsValid() && isOwnSubnet {
 				out[addr] = vip
 			}
 		}
 	}
 	return out
+}
+
+// SetTakenSubnets names the networks whose subnets belong to other networks of this host's Docker engine, as
+// after a restore. The host's connections to those subnets, including docker-proxy's, must reach Docker.
+func (t *DataPlane) SetTakenSubnets(networks []string) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if slices.Equal(networks, t.model.takenSubnets) {
+		return
+	}
+
+	t.model.takenSubnets = networks
+	if t.initialized {
+		var change loadbalancer.Change
+		t.setAliases(&change)
+		t.change(context.Background(), &change, nil)
+	}
+}
+
+// takenSubnetProblems describes the effect of SetTakenSubnets.
+func (t *DataPlane) takenSubnetProblems() (problems []string) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	for _, network := range t.model.takenSubnets {
+		problems = append(problems, "the host does not reach the services on the network "+network+
+			" at their addresses, because another network in Docker has that subnet; give that one another subnet")
+	}
+	return problems
 }
 
 // addGateways makes a local Pod and the host see each other as they did across Docker's bridge.

@@ -60,6 +60,8 @@ type Config struct {
 	Runs func(ctx context.Context, namespace string) bool
 	// Wake makes the Pods of a namespace call Check again.
 	Wake func(namespace string)
+	// SubnetsTaken receives the names of the networks whose subnets Docker has given to other networks.
+	SubnetsTaken func(networks []string)
 	// Report sends the leader an addition to the status of a namespace's record.
 	Report func(ctx context.Context, namespace string, status *dockerproject.Status) error
 

@@ -41,6 +41,7 @@ type world struct {
 
 	daemon     atomic.Int64 // its PID
 	hasSocket  atomic.Bool
+	taken      atomic.Value // the last argument of SubnetsTaken, as a string
 	skeinRuns  atomic.Bool
 	leaderless atomic.Bool
 	rebooted   atomic.Bool // no process of the engine's files is alive
@@ -68,8 +69,9 @@ func inWorld(t *testing.T, script func(*world)) {
 		w.hasSocket.Store(true)
 		w.Guard = New(Config{
 			Node: "n1", Replica: w, Host: w, Report: w.report, Now: time.Now, Logger: slog.New(slog.DiscardHandler),
-			Runs: func(context.Context, string) bool { return w.skeinRuns.Load() },
-			Wake: func(string) { w.wakes.Add(1) },
+			Runs:         func(context.Context, string) bool { return w.skeinRuns.Load() },
+			Wake:         func(string) { w.wakes.Add(1) },
+			SubnetsTaken: func(networks []string) { w.taken.Store(strings.Join(networks, " ")) },
 		})
 		script(w)
 	})

@@ -87,12 +87,15 @@ func (l *loop) writeBootAddresses(networks []composenet.Docker) {
 // restoreNetworks creates each network in use that the engine lacks, so that Docker gives its subnet to no
 // other network. It does so at once, after each signal, and after a failure.
 func (g *Guard) restoreNetworks(ctx context.Context, engine *dockerengine.Client, signal <-chan struct{}) {
+	defer g.cfg.SubnetsTaken(nil) // no container runs without the engine
+
 	for {
 		g.mu.Lock()
 		networks := g.networks
 		g.mu.Unlock()
 
 		var retry <-chan time.Time
+		var taken []string
 		for _, d := range networks {
 			created, err := engine.EnsureNetwork(ctx, d)
 			if created {
@@ -102,7 +105,11 @@ func (g *Guard) restoreNetworks(ctx context.Context, engine *dockerengine.Client
 				g.log.Warn("cannot create a deleted Docker network again", "network", d.Name, "subnet", d.Subnet, "err", err)
 				retry = time.After(resync)
 			}
+			if err != nil && isSubnetTaken(ctx, engine, d) {
+				taken = append(taken, d.Name)
+			}
 		}
+		g.cfg.SubnetsTaken(taken)
 
 		select {
 		case <-ctx.Done():
@@ -111,4 +118,17 @@ func (g *Guard) restoreNetworks(ctx context.Context, engine *dockerengine.Client
 		case <-retry:
 		}
 	}
+}
+
+// isSubnetTaken reports whether another network of the engine overlaps the subnet of a network.
+func isSubnetTaken(ctx context.Context, engine *dockerengine.Client, d composenet.Docker) bool {
+	existing, _ := engine.Networks(ctx) // the caller retries
+	for _, other := range existing {
+		for _, config := range other.IPAM.Config {
+			if other.Name != d.Name && config.Subnet.Overlaps(d.Subnet) {
+				return true
+			}
+		}
+	}
+	return false
 }

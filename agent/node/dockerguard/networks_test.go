@@ -11,6 +11,7 @@ import (
 	"testing"
 	"testing/synctest"
 
+	"github.com/moby/moby/api/types/network"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/skein-dev/skein/agent/object"
@@ -126,6 +127,35 @@ func TestNetworkIsCreatedOnceItsSubnetIsFree(t *testing.T) {
 		w.engine.Intercept(nil)
 		pass(resync)
 		w.expectNetworks(sealed)
+	})
+}
+
+func TestSubnetOfAnotherNetworkIsReported(t *testing.T) {
+	inWorld(t, func(w *world) {
+		var other dockerengine.Network
+		other.Name = "public"
+		other.IPAM.Config = []network.IPAMConfig{{Subnet: sealed.Subnet}}
+		w.engine.AddNetwork(other)
+		w.engine.Intercept(func(call string) error {
+			if call == "create-network sealed" {
+				return errors.New("Pool overlaps with other one on this address space")
+			}
+			return nil
+		})
+
+		w.addNetworks("blog", nil)
+		w.start()
+		pass(resync)
+		if got := w.taken.Load(); got != "sealed" {
+			t.Errorf("the taken subnets are %q, want that of sealed", got)
+		}
+
+		w.engine.Intercept(nil)
+		w.engine.PruneNetworks()
+		pass(resync)
+		if got := w.taken.Load(); got != "" {
+			t.Errorf("the taken subnets are %q after the other network is deleted", got)
+		}
 	})
 }
 
