@@ -376,6 +376,32 @@ func TestServicesAreRestoredWithTheirAddressPool(t *testing.T) {
 	}
 }
 
+func TestRestoreOverARunningProjectNamesThePortsThatItOpens(t *testing.T) {
+	t.Parallel()
+	const (
+		project = `{apiVersion: v1, kind: Namespace, metadata: {name: shop}}
+---
+{apiVersion: apps/v1, kind: Deployment, metadata: {name: web, namespace: shop}, spec: {selector: {matchLabels: {app: web}},
+  template: {metadata: {labels: {app: web}}, spec: {containers: [{name: web, image: "web:1"}]}}}}
+`
+		published = "---\n{apiVersion: v1, kind: Service, metadata: {name: web, namespace: shop}, spec: {type: LoadBalancer, selector: {app: web}, ports: [{port: 8001}]}}"
+	)
+	old := start(t)
+	old.MustApply(project + published)
+	b := old.mustExport("")
+
+	for _, isRunning := range []bool{false, true} {
+		w := start(t)
+		if isRunning {
+			w.MustApply(project)
+		}
+		warnings := strings.Join(w.mustRestore(b, &request{Phase: plan}).GetWarnings(), "\n")
+		if strings.Contains(warnings, "exposes 8001/TCP") != isRunning {
+			t.Errorf("with a running project: %t, the warnings are %q", isRunning, warnings)
+		}
+	}
+}
+
 func TestWorkloadsAreRestoredAfterTheirData(t *testing.T) {
 	b := startShop(t).mustExport("")
 	w := start(t)

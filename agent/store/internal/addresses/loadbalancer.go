@@ -31,6 +31,15 @@ func hintPort(svc *corev1.Service, p *corev1.ServicePort, alternatives string) s
 	return "use a different port" + alternatives
 }
 
+// hintAgentPort is like hintPort. A VPN cannot change its port without cutting off its clients.
+func hintAgentPort(svc *corev1.Service, p *corev1.ServicePort) string {
+	hint := hintPort(svc, p, "")
+	if p.Port == object.WireGuardPort && p.Protocol == corev1.ProtocolUDP {
+		hint += "; or, with a single server, set SKEIN_ENCRYPT_PODS=false in /etc/default/skein, and restart the agent"
+	}
+	return hint
+}
+
 // awaitedKey returns the allocation key for a port that a Service is waiting for. Services that
 // request the port later must queue behind that Service.
 func awaitedKey(port string) string { return "awaited " + port }
@@ -102,7 +111,7 @@ func (a *Allocator) openPorts(svc *corev1.Service, self string) error {
 		// A Service that waits for a pool address also counts as an owner of its ports.
 		serves := slices.Contains(held, key) && len(svc.Status.LoadBalancer.Ingress) > 0
 		if owner := a.portOwner(key, self, svc); strings.HasPrefix(owner, "node ") {
-			return unavailable(hintPort(svc, p, ""), "the agent uses it")
+			return unavailable(hintAgentPort(svc, p), "the agent uses it")
 		} else if owner != "" && !serves {
 			return unavailable(hintPort(svc, p, " or type: NodePort, or create an AddressPool so that each Service gets its own address"), "%s uses it", owner)
 		}
