@@ -1,9 +1,8 @@
 package diagnose
 
 import (
-	"time"
-
 	"fmt"
+	"time"
 
 	corev1 "k8s.io/api/core/v1"
 
