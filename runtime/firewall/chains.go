@@ -185,7 +185,7 @@ func updateCommands(current, desired []string) []string {
 
 // Remove deletes all that skein has added to the firewall of the calling thread's network namespace.
 func Remove(ctx context.Context) error {
-	if err := OpenAPI(); err != nil {
+	if err := errors.Join(OpenAPI(), CloseHostPorts(nil)); err != nil {
 		return err
 	}
 

@@ -26,7 +26,7 @@ const (
 )
 
 // Detect reads the nftables and legacy iptables rule sets of the calling thread's network
-// namespace. It ignores the nftables table whose name is given in own, and that of RestrictAPI. If
+// namespace. It ignores the nftables table whose name is given in own, and those that close ports. If
 // Detect fails to read one rule set, it still returns the filters of the other.
 func Detect(own string) (Host, error) {
 	modern, errModern := nftablesChains(own)
@@ -53,7 +53,8 @@ func nftablesChains(own string) ([]chain, error) {
 	var out []chain
 	for _, c := range all {
 		ch := chain{family: families[c.Table.Family], table: c.Table.Name, name: c.Name}
-		if ch.family == "" || ch.table == own || ch.table == apiTable || !plainName.MatchString(ch.table+ch.name) {
+		isOwn := ch.table == own || ch.table == apiTable || ch.table == hostPortsTable
+		if ch.family == "" || isOwn || !plainName.MatchString(ch.table+ch.name) {
 			continue
 		}
 		if c.Hooknum != nil && c.Type == nftables.ChainTypeFilter {

@@ -26,11 +26,13 @@ const enableUFWDocker = `cat >>/etc/ufw/after.rules <<-END
 	ufw allow 22/tcp; ufw --force enable`
 
 // reachesNotes reports whether a machine gets an answer from the project notes.
-func reachesNotes(ctx context.Context, machine string) bool {
+func reachesNotes(ctx context.Context, machine string) bool { return reachesPort(ctx, machine, "8081") }
+
+func reachesPort(ctx context.Context, machine, port string) bool {
 	ctx, cancel := context.WithTimeout(ctx, time.Second)
 	defer cancel()
 
-	req, _ := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+publicAddress("h1")+":8081", nil)
+	req, _ := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+publicAddress("h1")+":"+port, nil)
 	res, err := place.Node(name, machine).Client(false).Do(req)
 	if err == nil {
 		res.Body.Close()
@@ -121,5 +123,44 @@ func TestMoveKeepsUFWDocker(t *testing.T) {
 		if !reachesNotes(t.Context(), "visitor") {
 			s.Error("the visitor does not reach a port that ufw allows")
 		}
+	})
+}
+
+func TestMoveKeepsThePortsOfTheHostNetworkRestricted(t *testing.T) {
+	s := startVisitedServer(t, "../hosts/docker/stacks")
+	s.sh(`for range in 10.0.0.0/8 172.16.0.0/12 192.168.0.0/16; do ufw allow from $range; done; ufw allow 22/tcp; ufw --force enable
+		echo '{services: {web: {image: registry.test:5000/notes, restart: always, network_mode: host}}}' >/srv/stacks/notes/compose.yaml
+		/srv/stacks/start notes`)
+	expectRestricted := func() {
+		s.Helper()
+		s.await(moveTimeout, "the neighbor's answer", func() string {
+			if !reachesPort(t.Context(), "neighbor", "8080") {
+				return "none"
+			}
+			return ""
+		})
+		if reachesPort(t.Context(), "visitor", "8080") {
+			s.Error("the visitor reaches the port")
+		}
+	}
+	expectRestricted()
+
+	s.skein("cluster", "up", "--yes", "--package", testPackages("current"), "h1")
+	s.run(0, moveInCommand, "the firewall restricts port 8080", "notes runs in skein")
+	expectRestricted()
+
+	s.step("the port is closed on a server without a firewall", func() {
+		s.sh("ufw disable")
+		s.reboot()
+		s.awaitScript("curl --silent 127.0.0.1:8080")
+		if reachesPort(t.Context(), "visitor", "8080") {
+			s.Error("the visitor reaches the port")
+		}
+		s.awaitScript("skein status -o json | grep 'skein keeps them closed: 8080/tcp (notes)'")
+	})
+
+	s.step("the owner's rules apply again", func() {
+		s.sh("ufw --force enable")
+		expectRestricted()
 	})
 }

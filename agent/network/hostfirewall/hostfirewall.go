@@ -213,6 +213,10 @@ func (k *Keeper) syncChains(ctx context.Context) (found problem, repaired bool, 
 	k.protected = slices.DeleteFunc(slices.Clone(k.restricted), func(p publishedPort) bool { return slices.Contains(unprotected, p) })
 	k.mu.Unlock()
 
+	_, direct := split(unprotected)
+	if err := firewall.CloseHostPorts(direct); err != nil {
+		return found, false, err
+	}
 	if k.cfg.Manage {
 		for i, desired := range h.withChains(unprotected) {
 			updated, err := firewall.Update(ctx, dumps[i], desired)

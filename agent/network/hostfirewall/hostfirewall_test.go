@@ -286,6 +286,40 @@ func TestRestrictedPortIsClosedUntilItsRulesAreLoaded(t *testing.T) {
 	n.expect("the visitor", n.visitor, podPort, true)
 }
 
+func TestPortOnTheHostNetworkIsClosedUntilItsRulesAreLoaded(t *testing.T) {
+	const address = "203.0.113.1:8123"
+	n := newNode(t)
+	listener, err := net.Listen("tcp", ":8123")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer listener.Close()
+
+	n.cfg.Manage = false
+	if err := os.WriteFile(n.cfg.File, []byte(`[{"protocol": "tcp", "port": 8123, "namespace": "home", "direct": true}]`), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	k := n.start()
+	n.expect("the visitor", n.visitor, address, false)
+	n.expect("the Pod", n.pod, address, true)
+	if got := conditionOf(k).Message; !strings.Contains(got, "skein keeps them closed: 8123/tcp (home)") {
+		t.Errorf("the condition's message is %q", got)
+	}
+
+	sh(t, "iptables -A INPUT -s 192.168.1.0/24 -j ACCEPT; iptables -P INPUT DROP")
+	n.await("the problem to end", func() bool { return conditionOf(k).Reason == "" })
+	n.expect("the visitor", n.visitor, address, false)
+	n.expect("the neighbor", n.neighbor, address, true)
+
+	sh(t, "nft flush ruleset")
+	n.await("the problem to return", func() bool { return conditionOf(k).Reason == core.ReasonRestrictionMissing })
+	n.expect("the visitor", n.visitor, address, false)
+
+	sh(t, "iptables -A INPUT -p tcp --dport 8123 -j ACCEPT")
+	n.await("the owner's rule to open the port", func() bool { return conditionOf(k).Reason == "" })
+	n.expect("the visitor", n.visitor, address, true)
+}
+
 func TestOldRulesAreKeptAndReported(t *testing.T) {
 	n := newNode(t)
 	sh(t, startDocker+onlyLAN+"iptables -I DOCKER-USER -s 10.64.0.0/12 -j ACCEPT; iptables -I DOCKER-USER -d 10.64.0.0/12 -j ACCEPT")

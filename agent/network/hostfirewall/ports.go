@@ -20,11 +20,13 @@ import (
 	"github.com/skein-dev/skein/runtime/firewall"
 )
 
-// A publishedPort is a port that this node translates to a Pod's.
+// A publishedPort is a port of this node that leads to a Pod.
 type publishedPort struct {
 	firewall.Port
 	Namespace string `json:"namespace"`
 	Target    uint16 `json:"target"`
+	// Direct means that a socket of the host has the port, so that the rules for incoming connections apply.
+	Direct bool `json:"direct,omitempty"`
 }
 
 func (p publishedPort) composePort() composenet.Port {
@@ -63,8 +65,7 @@ func (k *Keeper) readPorts() bool {
 	return changed
 }
 
-// restrictedPorts returns the ports that this node's rules for forwarded packets restricted when their
-// projects moved from Docker.
+// restrictedPorts returns this node's ports that a firewall restricted when their projects moved from Docker.
 func (k *Keeper) restrictedPorts() []publishedPort {
 	var ports []publishedPort
 	for _, row := range k.cfg.Store.List(object.KindProjectNetwork, "", "") {
@@ -72,18 +73,39 @@ func (k *Keeper) restrictedPorts() []publishedPort {
 		if err != nil || project == nil {
 			continue // the data plane reports an invalid object
 		}
-		origin := project.Spec.Origin
-		if origin == nil || origin.Node != k.cfg.Node || origin.Relayed || len(origin.RestrictedPorts) == 0 {
-			continue
-		}
-
-		for _, port := range k.publishedPorts(row.Key.Namespace) {
-			if origin.Restricts(port.composePort()) {
-				ports = append(ports, port)
-			}
+		if origin := project.Spec.Origin; origin != nil && len(origin.RestrictedPorts) > 0 {
+			ports = append(ports, k.restrictedPortsOf(row.Key.Namespace, origin)...)
 		}
 	}
 	return sorted(ports)
+}
+
+func (k *Keeper) restrictedPortsOf(namespace string, origin *composenet.Origin) (ports []publishedPort) {
+	unpublished := slices.Clone(origin.RestrictedPorts)
+	for _, port := range k.publishedPorts(namespace) {
+		unpublished = slices.DeleteFunc(unpublished, func(p composenet.Port) bool { return p == port.composePort() })
+		if origin.Node == k.cfg.Node && origin.Restricts(port.composePort()) { // no other node opens it
+			port.Direct = origin.Relayed
+			ports = append(ports, port)
+		}
+	}
+
+	if !k.usesHostNetwork(namespace) {
+		return ports
+	}
+	for _, p := range unpublished {
+		port := firewall.Port{Protocol: strings.ToLower(p.Protocol), Number: p.Number}
+		ports = append(ports, publishedPort{Port: port, Namespace: namespace, Target: p.Number, Direct: true})
+	}
+	return ports
+}
+
+// usesHostNetwork reports whether a namespace has a Pod on this node's own network.
+func (k *Keeper) usesHostNetwork(namespace string) bool {
+	return slices.ContainsFunc(k.cfg.Store.List(object.KindPod, namespace, object.NodeIndex(k.cfg.Node)), func(row *state.Row) bool {
+		pod, err := object.Decode[corev1.Pod](row)
+		return err == nil && pod.Spec.HostNetwork
+	})
 }
 
 // publishedPorts returns the ports of a namespace, or of all, that other machines can reach at this node.

@@ -23,12 +23,10 @@ func hasBypass(dumps []packetfilter.Dump, pods netip.Prefix) bool {
 	return slices.ContainsFunc(dumps, func(d packetfilter.Dump) bool { return len(d.Bypasses(pods)) > 0 })
 }
 
-// withChains returns the host's dumps with skein's chains. The first one closes the ports.
+// withChains returns the host's dumps with skein's chains. The first one closes the translated ports.
 func (h host) withChains(closed []publishedPort) []packetfilter.Dump {
 	chains := firewall.Chains{Pods: h.pods}
-	for _, port := range closed {
-		chains.Closed = append(chains.Closed, port.Port)
-	}
+	chains.Closed, _ = split(closed)
 
 	var dumps []packetfilter.Dump
 	for _, d := range h.dumps {
@@ -36,6 +34,17 @@ func (h host) withChains(closed []publishedPort) []packetfilter.Dump {
 		chains.Closed = nil
 	}
 	return dumps
+}
+
+func split(ports []publishedPort) (translated, direct []firewall.Port) {
+	for _, port := range ports {
+		if port.Direct {
+			direct = append(direct, port.Port)
+		} else {
+			translated = append(translated, port.Port)
+		}
+	}
+	return translated, direct
 }
 
 func (h host) filters(dumps []packetfilter.Dump) []packetfilter.Filter {
@@ -65,6 +74,11 @@ func (h host) unprotected(restricted []publishedPort) []publishedPort {
 		if len(h.entrances) > 0 {
 			e = h.entrances[0]
 		}
+		if port.Direct {
+			decision := packetfilter.Path{Filters: open, Packet: e.Connect(port.Protocol, port.Number)}.Decide()
+			return decision.Accepted || !decision.Passes
+		}
+
 		isAllowed := len(h.dumps) > 0 && h.admits(closed, e, packetfilter.Anywhere, port)
 		return isAllowed || !h.admits(open, e, packetfilter.Anywhere, port)
 	})
@@ -110,11 +124,15 @@ func describe(ports []publishedPort) string {
 	return strings.Join(slices.Compact(names), ", ")
 }
 
-func unprotectedProblem(ports []publishedPort, isClosed bool) problem {
-	effect := "any client can reach them"
-	if isClosed {
-		effect = "skein keeps them closed"
+// unprotectedProblem describes ports whose rules are missing. Without its chains, skein closes only the direct ones.
+func unprotectedProblem(ports []publishedPort, hasChains bool) problem {
+	effect := "skein keeps them closed"
+	translated := slices.DeleteFunc(slices.Clone(ports), func(p publishedPort) bool { return p.Direct })
+	if !hasChains && len(translated) > 0 {
+		effect = "any client can reach them"
+		ports = translated
 	}
+
 	return problem{core.ReasonRestrictionMissing, fmt.Sprintf(
 		`the rules that restricted these ports in Docker are missing, so %s: %s; load the rules, or remove a port from restrictedPorts with "skein edit projectnetwork project -n %s"`,
 		effect, describe(ports), ports[0].Namespace)}

@@ -17,6 +17,8 @@ type Path struct {
 // A Decision is the fate of a packet on a Path.
 type Decision struct {
 	Passes bool
+	// Accepted means that a rule, and not only the filters' policies, lets the packet pass.
+	Accepted bool
 	// Filter and Rule identify what has dropped the packet. Rule is empty for the filter's policy.
 	Filter Filter
 	Rule   string
@@ -30,6 +32,7 @@ func (path Path) Decide() Decision {
 
 // decide asks holds about each rule that may match.
 func (path Path) decide(holds func(*rule) bool) Decision {
+	accepted := false
 	for _, f := range path.Filters {
 		if f.Forward != path.Packet.Forwarded {
 			continue
@@ -39,8 +42,9 @@ func (path Path) decide(holds func(*rule) bool) Decision {
 		if result == drop || result == leave && f.drops {
 			return Decision{Filter: f, Rule: text}
 		}
+		accepted = accepted || result == accept
 	}
-	return Decision{Passes: true}
+	return Decision{Passes: true, Accepted: accepted}
 }
 
 // follow evaluates a chain. It returns accept, leave, or drop with the text of the rule.

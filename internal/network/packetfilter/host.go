@@ -260,3 +260,8 @@ func (e Entrance) Visit(from netip.Prefix, protocol string, published uint16, li
 		Translated: true, Original: netip.AddrPortFrom(e.Address, published),
 	}
 }
+
+// Connect returns the first packet of a connection from an arbitrary client to a socket of the host.
+func (e Entrance) Connect(protocol string, port uint16) Packet {
+	return Packet{In: e.Link, From: Anywhere, To: netip.PrefixFrom(e.Address, e.Address.BitLen()), Protocol: protocol, Port: port}
+}

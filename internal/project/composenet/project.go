@@ -76,7 +76,8 @@ type Origin struct {
 	Node string `json:"node"`
 	// HostGateway is the address that host-gateway stands for in extra_hosts.
 	HostGateway netip.Addr `json:"hostGateway,omitzero"`
-	// RestrictedPorts lists the published ports that the host's firewall restricts. They open only on Node.
+	// RestrictedPorts lists the ports that the host's firewall restricts. Published ports open only on Node.
+	// Those of a service on the host network stay closed on any node that has no rule for them.
 	RestrictedPorts []Port `json:"restrictedPorts,omitempty"`
 	// Relayed means that Docker served the published ports from sockets of the host, so that the firewall's
 	// rules for incoming connections applied to them. The relay serves them in the same way on Node.

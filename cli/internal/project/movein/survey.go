@@ -83,6 +83,9 @@ func (h *host) survey(ctx context.Context) (*plan.Input, error) {
 	if err := h.readHostPaths(ctx, in); err != nil {
 		return nil, err
 	}
+	if err := h.readHostSockets(ctx, in); err != nil {
+		return nil, err
+	}
 	return in, h.readCluster(ctx, in)
 }
 

@@ -117,6 +117,20 @@ func (b binding) String() string {
 	return strings.TrimSuffix(fmt.Sprintf("%d/%s", b.published, b.protocol), "/tcp")
 }
 
+// A HostSocket is a socket on which a container listens in the host's network.
+type HostSocket struct {
+	Protocol string // tcp or udp
+	Addr     netip.AddrPort
+}
+
+func (s HostSocket) binding() binding {
+	b := binding{protocol: s.Protocol, published: s.Addr.Port(), target: s.Addr.Port()}
+	if !s.Addr.Addr().IsUnspecified() { // a socket on :: usually answers IPv4 too
+		b.address = s.Addr.Addr()
+	}
+	return b
+}
+
 // bindingsOf returns the bindings of IPv4 and of IPv6, sorted by port.
 func bindingsOf(c dockerengine.Container) (bindings []binding) {
 	ports := c.NetworkSettings.Ports
@@ -170,8 +184,15 @@ func (p *Project) checkFirewall(in *Input) {
 				"cannot check that the firewall protects its ports in skein too: %s", t.Unreadable)
 		}
 
+		if len(t.Entrances) == 0 {
+			continue
+		}
+		for _, s := range in.HostSockets[c.ID] {
+			t.checkSocket(s.binding())
+		}
+
 		at, ok := endpointOf(in, c)
-		if !ok || len(t.Entrances) == 0 {
+		if !ok {
 			continue
 		}
 		service := dockerengine.Service(c)
@@ -224,10 +245,7 @@ func (t *tracer) checkPort(service string, at endpoint, b binding) {
 	uplink := t.Entrances[0]
 	if !t.translates(at) { // the same rules for incoming connections apply before and after the move
 		p.Relayed = true
-		direct := packetfilter.Packet{In: uplink.Link, From: packetfilter.Anywhere, To: netip.PrefixFrom(uplink.Address, 32), Protocol: b.protocol, Port: b.published}
-		if b.answersAt(uplink) && !t.path(direct).Decide().Passes {
-			p.restrict(b)
-		}
+		t.checkSocket(b)
 		return
 	}
 
@@ -269,6 +287,14 @@ func (t *tracer) checkPort(service string, at endpoint, b binding) {
 
 	if p.restricts(b) && forwardsIPv6 {
 		p.refuse(onlyIPv4, "the firewall restricts port %s of %s only over IPv4, and skein would answer IPv6 visitors even if the program does not", b, service)
+	}
+}
+
+// checkSocket restricts a port of the host itself if the rules for incoming connections keep the public from it.
+func (t *tracer) checkSocket(b binding) {
+	uplink := t.Entrances[0]
+	if b.answersAt(uplink) && !t.path(uplink.Connect(b.protocol, b.published)).Decide().Passes {
+		t.project.restrict(b)
 	}
 }
 

@@ -154,6 +154,19 @@ func TestPortsAreRelayedIfDockerWritesNoRules(t *testing.T) {
 	expectMove(t, newFirewalledServer(t, "-A ufw-user-input -p tcp -m tcp --dport 8081 -j ACCEPT").plan(t), nil, true)
 }
 
+func TestRestrictedPortsIncludeThoseOnTheHostNetwork(t *testing.T) {
+	t.Parallel()
+	s := newFirewalledServer(t, "-A ufw-user-input -p tcp -m tcp --dport 443 -j ACCEPT\n"+dockerNAT)
+	s.HostSockets = map[string][]HostSocket{s.container("blog-web-1").ID: {
+		{Protocol: "tcp", Addr: netip.MustParseAddrPort("0.0.0.0:443")},
+		{Protocol: "tcp", Addr: netip.MustParseAddrPort("127.0.0.1:6060")},
+		{Protocol: "tcp", Addr: netip.MustParseAddrPort("[::]:8123")},
+		{Protocol: "udp", Addr: netip.MustParseAddrPort("0.0.0.0:1900")},
+	}}
+
+	expectMove(t, s.plan(t), []composenet.Port{{Number: 8123, Protocol: "TCP"}, {Number: 1900, Protocol: "UDP"}}, false)
+}
+
 func TestStoppedContainerIsTracedWithinItsSubnet(t *testing.T) {
 	t.Parallel()
 	s := newFirewalledServer(t, ufwDocker)

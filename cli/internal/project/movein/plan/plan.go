@@ -38,9 +38,10 @@ type Input struct {
 	// MirrorsByDefault means that a new claim would get a mirror on another node.
 	MirrorsByDefault bool
 
-	TakenPorts []TakenPort
-	Firewall   Firewall
-	Proxies    []string // the namespaces that already have the discovery socket
+	TakenPorts  []TakenPort
+	HostSockets map[string][]HostSocket // by container ID
+	Firewall    Firewall
+	Proxies     []string // the namespaces that already have the discovery socket
 }
 
 // A Candidate is a selected project with its files.
