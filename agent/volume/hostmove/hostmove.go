@@ -18,6 +18,7 @@ import (
 	"github.com/moby/sys/mountinfo"
 	"golang.org/x/sys/unix"
 
+	"github.com/skein-dev/skein/internal/project/holder"
 	"github.com/skein-dev/skein/internal/project/inplace"
 	"github.com/skein-dev/skein/internal/storage/atomicfile"
 	"github.com/skein-dev/skein/runtime/volume"
@@ -132,7 +133,7 @@ func (m Move) resetWorkDir() error {
 	if err := os.RemoveAll(m.workDir()); err != nil {
 		return err
 	}
-	if err := CreateHolder(inplace.HolderOf(m.Aside)); err != nil {
+	if err := holder.Create(inplace.HolderOf(m.Aside)); err != nil {
 		return err
 	}
 	if err := os.Mkdir(m.workDir(), 0o700); err != nil {
@@ -161,7 +162,7 @@ func (m Move) CancelExport() (displaced string, _ error) {
 	if err := rename(m.Aside, m.Path); err != nil {
 		return "", err
 	}
-	return displaced, RemoveEmptyHolder(inplace.HolderOf(m.Aside))
+	return displaced, holder.RemoveEmpty(inplace.HolderOf(m.Aside))
 }
 
 // Stage unpacks the archive of a volume beside the path.
@@ -218,11 +219,11 @@ func (m Move) CancelStage() error {
 	if err := os.RemoveAll(m.workDir()); err != nil {
 		return err
 	}
-	return RemoveEmptyHolder(inplace.HolderOf(m.Aside))
+	return holder.RemoveEmpty(inplace.HolderOf(m.Aside))
 }
 
 func renameAside(path, aside string) error {
-	if err := CreateHolder(inplace.HolderOf(aside)); err != nil {
+	if err := holder.Create(inplace.HolderOf(aside)); err != nil {
 		return err
 	}
 	return rename(path, aside)

@@ -58,7 +58,7 @@ type entry struct {
 
 func (e *entry) isSwitching() bool { return e.Phase == clearing || e.Phase == placing }
 
-// holder returns the directory of Aside; see hostmove.CreateHolder.
+// holder returns the directory of Aside; see holder.Create.
 func (e *entry) holder() string { return path.Dir(e.Aside) }
 
 func readJournal(file string) (*journal, error) {

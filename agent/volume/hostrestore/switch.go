@@ -12,7 +12,7 @@ import (
 	"github.com/moby/sys/mountinfo"
 	"golang.org/x/sys/unix"
 
-	"github.com/skein-dev/skein/agent/volume/hostmove"
+	"github.com/skein-dev/skein/internal/project/holder"
 	"github.com/skein-dev/skein/internal/project/inplace"
 )
 
@@ -154,13 +154,13 @@ func (e *entry) clear() error {
 }
 
 func (e *entry) createHolder() error {
-	holder, err := openPlace(e.holder())
+	at, err := openPlace(e.holder())
 	if err != nil {
 		return err
 	}
-	defer holder.dir.close()
+	defer at.dir.close()
 
-	if err := hostmove.CreateHolder(holder.shortPath()); err != nil {
+	if err := holder.Create(at.shortPath()); err != nil {
 		return fmt.Errorf("create %s: %w", e.holder(), err)
 	}
 	return nil
@@ -172,9 +172,9 @@ func (e *entry) removeEmptyAside() {
 		removeEmpty(aside)
 		aside.dir.close()
 	}
-	if holder, err := openPlace(e.holder()); err == nil {
-		_ = hostmove.RemoveEmptyHolder(holder.shortPath()) // an empty directory does no harm
-		holder.dir.close()
+	if at, err := openPlace(e.holder()); err == nil {
+		_ = holder.RemoveEmpty(at.shortPath()) // an empty directory does no harm
+		at.dir.close()
 	}
 }
 

@@ -7,6 +7,8 @@ import (
 	"path/filepath"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/skein-dev/skein/internal/project/holder"
 )
 
 // DiskOf returns the file system of a path, which need not exist.
@@ -39,6 +41,10 @@ func mkdirPrivate(path string) error {
 	}
 	return nil
 }
+
+func createHolder(dir string) error { return holder.Create(dir) }
+
+func removeEmptyHolder(dir string) error { return holder.RemoveEmpty(dir) }
 
 // SyncFileSystem writes everything on the file system of a directory to its disk.
 func SyncFileSystem(path string) error {

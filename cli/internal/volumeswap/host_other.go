@@ -15,6 +15,10 @@ func Unpack(io.Reader, string, func(string)) error { return errors.ErrUnsupporte
 
 func mkdirPrivate(string) error { return errors.ErrUnsupported }
 
+func createHolder(string) error { return errors.ErrUnsupported }
+
+func removeEmptyHolder(string) error { return errors.ErrUnsupported }
+
 // SyncFileSystem needs Linux.
 func SyncFileSystem(string) error { return errors.ErrUnsupported }
 

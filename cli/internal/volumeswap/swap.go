@@ -18,6 +18,7 @@ import (
 	"path/filepath"
 	"slices"
 
+	"github.com/skein-dev/skein/internal/project/inplace"
 	"github.com/skein-dev/skein/internal/storage/atomicfile"
 )
 
@@ -55,7 +56,25 @@ type unit struct {
 	Target
 	nested []Target
 	work   string
-	kept   string
+	kept   string // receives the former data
+	holder string // the directory of kept, which Git ignores; empty if there is none
+}
+
+func (s *Swap) newUnit(t Target) *unit {
+	dir, name := filepath.Split(t.Path)
+	u := &unit{Target: t, work: filepath.Join(dir, "."+name+".skein-"+s.ID)}
+
+	u.kept = t.Path + ".before-skein-" + s.ID
+	if exists(u.kept) { // release 0.7.0 has begun the swap
+		return u
+	}
+
+	holder := t.Path + ".replaced-" + s.ID
+	u.kept = inplace.AsideIn(holder, t.Path)
+	if u.kept != holder {
+		u.holder = holder
+	}
+	return u
 }
 
 func (s *Swap) units() (units []*unit) {
@@ -65,8 +84,7 @@ func (s *Swap) units() (units []*unit) {
 			units[i].nested = append(units[i].nested, t)
 			continue
 		}
-		dir, name := filepath.Split(t.Path)
-		units = append(units, &unit{Target: t, work: filepath.Join(dir, "."+name+".skein-"+s.ID), kept: t.Path + ".before-skein-" + s.ID})
+		units = append(units, s.newUnit(t))
 	}
 	return units
 }
@@ -220,7 +238,7 @@ func (u *unit) commit() error {
 	switch {
 	case !exists(u.Path):
 	case !exists(u.kept):
-		if err := os.Rename(u.Path, u.kept); err != nil {
+		if err := u.setAside(); err != nil {
 			return err
 		}
 	default: // since an interruption, Docker has created the missing directory
@@ -232,6 +250,16 @@ func (u *unit) commit() error {
 		return err
 	}
 	return u.sync()
+}
+
+func (u *unit) setAside() error {
+	if err := createHolder(u.holder); err != nil {
+		return err
+	}
+	if err := os.Rename(u.Path, u.kept); err != nil {
+		return err
+	}
+	return atomicfile.SyncDir(filepath.Dir(u.kept))
 }
 
 func (u *unit) sync() error {
@@ -296,7 +324,7 @@ func (u *unit) clean() error {
 			return err
 		}
 	}
-	return os.RemoveAll(u.work)
+	return errors.Join(os.RemoveAll(u.work), removeEmptyHolder(u.holder))
 }
 
 // Empty deletes the contents of a directory.

@@ -50,7 +50,8 @@ var (
 	}
 	after = map[string]string{
 		"app/compose.yaml": "edited", "app/new": "new", "app/db/rows": "2", "key": "new key", "sub/fresh/a": "a",
-		"app.before-skein-1/compose.yaml": "edited", "app.before-skein-1/old": "old", "app.before-skein-1/db/rows": "1", "key.before-skein-1": "old key",
+		"app.replaced-1/app/compose.yaml": "edited", "app.replaced-1/app/old": "old", "app.replaced-1/app/db/rows": "1", "key.replaced-1/key": "old key",
+		"app.replaced-1/.gitignore": "*\n", "key.replaced-1/.gitignore": "*\n",
 	}
 )
 
@@ -70,7 +71,7 @@ func newSwap(t *testing.T) (s *Swap, dir string, fill FillFunc) {
 // cuts are the states in which a power cut can leave the first unit of a staged swap.
 var cuts = map[string]func(u *unit) error{
 	"staged":       func(*unit) error { return nil },
-	"set aside":    func(u *unit) error { return os.Rename(u.Path, u.kept) },
+	"set aside":    func(u *unit) error { return u.setAside() },
 	"swapped":      func(u *unit) error { return u.commit() },
 	"half written": func(u *unit) error { return os.Remove(u.in(markerName)) },
 }
@@ -87,7 +88,7 @@ func TestSwapContinuesAfterAPowerCut(t *testing.T) {
 				check(t, s.Stage(fill))
 				kept, err := s.Commit()
 				check(t, err)
-				if diff := cmp.Diff([]Kept{{dir + "/app", dir + "/app.before-skein-1"}, {dir + "/key", dir + "/key.before-skein-1"}}, kept); diff != "" {
+				if diff := cmp.Diff([]Kept{{dir + "/app", dir + "/app.replaced-1/app"}, {dir + "/key", dir + "/key.replaced-1/key"}}, kept); diff != "" {
 					t.Errorf("kept (-want +got):\n%s", diff)
 				}
 			}
@@ -112,6 +113,16 @@ func TestUndoFromAnyState(t *testing.T) {
 			expectTree(t, dir, before)
 		})
 	}
+}
+
+func TestUndoOfASwapWithoutAHolder(t *testing.T) {
+	t.Parallel()
+	s, dir, fill := newSwap(t)
+	check(t, s.Stage(fill))
+	check(t, os.Rename(dir+"/app", dir+"/app.before-skein-1")) // as release 0.7.0 did
+
+	check(t, s.Undo())
+	expectTree(t, dir, before)
 }
 
 func TestFullDiskChangesNoPath(t *testing.T) {

@@ -25,7 +25,11 @@ func AsideName(realPath string, back bool, now time.Time) string {
 		mark = ".replaced"
 	}
 
-	holder := realPath + mark + now.UTC().Format("-20060102-150405")
+	return AsideIn(realPath+mark+now.UTC().Format("-20060102-150405"), realPath)
+}
+
+// AsideIn returns the name that a path gets in a holder. An IgnoreFile takes the holder's place.
+func AsideIn(holder, realPath string) string {
 	if path.Base(realPath) == IgnoreFile {
 		return holder
 	}

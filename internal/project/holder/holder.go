@@ -1,4 +1,7 @@
-package hostmove
+//go:build unix
+
+// Package holder manages the directories that hide a user's replaced files from Git.
+package holder
 
 import (
 	"errors"
@@ -11,9 +14,9 @@ import (
 	"github.com/skein-dev/skein/internal/storage/atomicfile"
 )
 
-// CreateHolder creates a directory for files that are set aside, which Git ignores. It belongs to the
+// Create creates a directory for files that are set aside, which Git ignores. It belongs to the
 // owner of its parent. It does nothing if holder is "".
-func CreateHolder(holder string) error {
+func Create(holder string) error {
 	if holder == "" {
 		return nil
 	}
@@ -50,8 +53,8 @@ func CreateHolder(holder string) error {
 	return errors.Join(file.Sync(), atomicfile.SyncDir(filepath.Dir(holder)))
 }
 
-// RemoveEmptyHolder removes the result of CreateHolder if it has none of the user's files.
-func RemoveEmptyHolder(holder string) error {
+// RemoveEmpty removes the result of Create if it has none of the user's files.
+func RemoveEmpty(holder string) error {
 	if info, err := os.Lstat(holder); err != nil || !info.IsDir() {
 		return nil //nolint:nilerr // there is no holder
 	}
@@ -65,7 +68,7 @@ func RemoveEmptyHolder(holder string) error {
 		}
 	}
 
-	parent, err := os.OpenRoot(filepath.Dir(holder)) // as in CreateHolder
+	parent, err := os.OpenRoot(filepath.Dir(holder)) // as in Create
 	if err != nil {
 		return err
 	}
