@@ -26,6 +26,11 @@ func (c *converter) hostPathOf(m volumeMount) string {
 // recordBackupChoices adds the host paths whose mounts set x-skein.backup to the annotations of the
 // Namespace. In a Pod template, a change would restart the service.
 func (c *converter) recordBackupChoices(annotations map[string]string) {
+	directory := "/"
+	if c.placing != nil {
+		directory = c.placing.Spec.Directory
+	}
+
 	paths := map[bool][]string{}
 	for _, s := range c.allServices() {
 		for i, m := range c.ownMounts(s) {
@@ -41,6 +46,8 @@ func (c *converter) recordBackupChoices(annotations map[string]string) {
 			switch {
 			case err != nil:
 				c.refuse(at, "", "%s.%s of a host path must be true or false", extensionKey, optionBackup)
+			case included && hostpaths.IsSystem(name, directory):
+				c.refuse(at, "keep the files in another place, such as the project's directory", "backups cannot include %s, because it belongs to the operating system", name)
 			case slices.Contains(paths[!included], name):
 				c.refuse(at, "set the same value in both", "another mount of %s has the opposite %s.%s", name, extensionKey, optionBackup)
 			default:

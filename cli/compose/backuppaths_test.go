@@ -45,6 +45,14 @@ services:
 	}
 }
 
+func TestBackupCannotIncludeASystemPath(t *testing.T) {
+	const text = `services: {app: {image: app, volumes: [{type: bind, source: /etc/app, target: /etc/app, x-skein: {backup: true}}]}}`
+	_, err := convertPlaced(t, text, &InPlace{Node: "n1", Directory: "/srv/shop"}, Stored{})
+	if err == nil || !strings.Contains(err.Error(), "backups cannot include /etc/app") {
+		t.Errorf("got the error %v", err)
+	}
+}
+
 func TestSourceFilesOfAProjectInPlaceAreRecorded(t *testing.T) {
 	m, err := convertPlaced(t, `
 services:
