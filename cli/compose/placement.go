@@ -2,6 +2,7 @@ package compose
 
 import (
 	"math"
+	"net/netip"
 	"slices"
 	"strconv"
 	"strings"
@@ -130,4 +131,28 @@ func (p *pod) spread(s types.ServiceConfig) []corev1.TopologySpreadConstraint {
 		out = append(out, corev1.TopologySpreadConstraint{MaxSkew: 1, TopologyKey: label, WhenUnsatisfiable: corev1.ScheduleAnyway, LabelSelector: replicas})
 	}
 	return out
+}
+
+// preferOrigin keeps a Pod with a loopback port on the node from which its project has moved, while that
+// node works. The port's clients, such as a proxy, are programs of that host.
+func (p *pod) preferOrigin(spec *corev1.PodSpec) {
+	origin := p.c.origin()
+	if origin == nil || p.selector[hostnameLabel] != "" || !slices.ContainsFunc(spec.Containers, hasLoopbackPort) {
+		return
+	}
+
+	if spec.Affinity == nil {
+		spec.Affinity = &corev1.Affinity{NodeAffinity: &corev1.NodeAffinity{}}
+	}
+	isOrigin := corev1.NodeSelectorRequirement{Key: hostnameLabel, Operator: corev1.NodeSelectorOpIn, Values: []string{origin.Node}}
+	spec.Affinity.NodeAffinity.PreferredDuringSchedulingIgnoredDuringExecution = []corev1.PreferredSchedulingTerm{
+		{Weight: 100, Preference: corev1.NodeSelectorTerm{MatchExpressions: []corev1.NodeSelectorRequirement{isOrigin}}},
+	}
+}
+
+func hasLoopbackPort(c corev1.Container) bool {
+	return slices.ContainsFunc(c.Ports, func(port corev1.ContainerPort) bool {
+		addr, _ := netip.ParseAddr(port.HostIP) // zero for all addresses
+		return addr.IsLoopback()
+	})
 }

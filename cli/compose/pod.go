@@ -52,7 +52,8 @@ func (p *pod) spec() corev1.PodSpec {
 	}
 
 	p.placement(&spec)
-	p.network(&spec)         // it may select a node, unless the constraints have
+	p.network(&spec) // it may select a node, unless the constraints have
+	p.preferOrigin(&spec)
 	if len(p.selector) > 0 { // a node that converter.pin adds later must not reach an empty Build.selector
 		spec.NodeSelector = p.selector
 	}

@@ -291,6 +291,23 @@ func TestHostGatewayOfAMovedProject(t *testing.T) {
 	}
 }
 
+func TestLoopbackPortOfAMovedProjectPrefersItsNode(t *testing.T) {
+	t.Parallel()
+	const text = `services:
+  local: {image: web, ports: ["127.0.0.1:8080:80"]}
+  public: {image: web, ports: ["8081:80"]}
+  pinned: {image: web, ports: ["127.0.0.1:8082:80"], deploy: {placement: {constraints: [node.hostname == n2]}}}
+`
+	workloads := workloadFields(mustConvert(t, networkOptions(text, movedShop())))
+	for service, want := range map[string]bool{"local": true, "public": false, "pinned": false} {
+		affinity := nestedObject(workloads[service], "spec", "template", "spec", "affinity", "nodeAffinity")
+		preferred := fmt.Sprint(affinity["preferredDuringSchedulingIgnoredDuringExecution"])
+		if strings.Contains(preferred, "values:[n1]") != want {
+			t.Errorf("%s has the preferences %s", service, preferred)
+		}
+	}
+}
+
 func TestPreviewGetsTheSubnetsOfItsSource(t *testing.T) {
 	t.Parallel()
 	convert := func(stored *StoredNetwork) *ProjectNetwork {
