@@ -176,7 +176,7 @@ const exitCodes = `
 | 0 | Success. If the command waits, the change has taken effect. |
 | 1 | Failure |
 | 2 | Usage error or invalid manifest. Nothing was changed. |
-| 3 | The change was accepted, but could not be scheduled or did not complete before the timeout. |
+| 3 | The change was accepted, but could not be scheduled, did not complete before the timeout, or failed and keeps its new image. |
 | 4 | The rollout failed and was rolled back. |
 | 5 | Rejected as unsafe, for example because it would lose the quorum or violate a disruption budget. |
 | 6 | Not authenticated or not authorized |
