@@ -192,12 +192,15 @@ func (k *Keeper) sync(ctx context.Context) bool {
 }
 
 func (k *Keeper) syncChains(ctx context.Context) (found problem, repaired bool, _ error) {
+	k.readPorts()
 	dumps, err := k.readIPTables(ctx)
 	if err != nil {
 		return found, false, err
 	}
-	k.bypassed = hasBypass(dumps, k.cfg.Pods)
-	k.readPorts()
+	if bypassed := hasBypass(dumps, k.cfg.Pods); bypassed != k.bypassed {
+		k.bypassed = bypassed
+		k.readPorts()
+	}
 
 	h := host{pods: k.cfg.Pods, dumps: dumps}
 	var errRead error
@@ -239,7 +242,8 @@ func (k *Keeper) readIPTables(ctx context.Context) ([]packetfilter.Dump, error) 
 		return packetfilter.ReadIPTables(ctx, "iptables")
 	}
 
-	if found, _ := firewall.Detect(loadbalancer.Name); len(found.Forward) == 0 { // the self-test reports what is blocked
+	found, _ := firewall.Detect(loadbalancer.Name) // the self-test reports what is blocked
+	if len(found.Forward) == 0 && len(k.restricted) == 0 {
 		return nil, nil
 	}
 	dumps, err := packetfilter.ReadIPTables(ctx, "iptables")
