@@ -55,8 +55,8 @@ func Create(holder string) error {
 
 // RemoveEmpty removes the result of Create if it has none of the user's files.
 func RemoveEmpty(holder string) error {
-	if info, err := os.Lstat(holder); err != nil || !info.IsDir() {
-		return nil //nolint:nilerr // there is no holder
+	if !isDir(holder) {
+		return nil
 	}
 	entries, err := os.ReadDir(holder)
 	if err != nil {
@@ -79,4 +79,9 @@ func RemoveEmpty(holder string) error {
 		return err
 	}
 	return parent.Remove(name)
+}
+
+func isDir(path string) bool {
+	info, err := os.Lstat(path)
+	return err == nil && info.IsDir()
 }

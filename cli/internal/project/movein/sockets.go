@@ -1,0 +1,32 @@
+package movein
+
+import (
+	"context"
+	"fmt"
+
+	"github.com/skein-dev/skein/cli/internal/project/movein/plan"
+	"github.com/skein-dev/skein/internal/docker/dockerengine"
+)
+
+// readHostSockets finds the ports of the candidates' running containers that use the host's network.
+func (h *host) readHostSockets(ctx context.Context, in *plan.Input) error {
+	in.HostSockets = map[string][]plan.HostSocket{}
+	for _, candidate := range in.Candidates {
+		for _, c := range candidate.Containers {
+			if !c.HostConfig.NetworkMode.IsHost() || c.State.Pid == 0 {
+				continue
+			}
+
+			pids, err := h.Engine.Top(ctx, c.ID)
+			if err != nil {
+				return err
+			}
+			in.HostSockets[c.ID], err = socketsOf(pids)
+			if err != nil { // the kernel may lack socket diagnostics
+				note := fmt.Sprintf("cannot list the ports of %s, so only each node's own firewall protects them: %v", dockerengine.Service(c), err)
+				candidate.Notes = append(candidate.Notes, note)
+			}
+		}
+	}
+	return nil
+}
