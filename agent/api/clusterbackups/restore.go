@@ -553,6 +553,12 @@ func (r *restore) write(ctx context.Context, saved []*manifest.Saved) error {
 			}
 		}
 		changes = append(changes, s)
+
+		if r.dryRun {
+			if err := r.warnOpenedPorts(s.Object); err != nil {
+				return err
+			}
+		}
 	}
 	if len(kept) > 0 {
 		r.warn("these objects differ from the backup and are kept (pass --replace to overwrite them): %s", summarize(kept, ", "))

@@ -86,10 +86,7 @@ func (ru *Rules) WarnExposed(set *request.Set, i int) ([]string, error) {
 	if err != nil {
 		return nil, err
 	}
-
-	// A restore over a running project can open a port that its owner has closed since the backup.
-	isRunning := len(ru.Rows().List(object.KindDeployment, svc.Namespace, "")) > 0
-	wasExposed := set.Restore != nil && !isRunning
+	wasExposed := set.Restore != nil
 	if wasExposed || len(svc.Spec.LoadBalancerSourceRanges) > 0 || len(exposed) == 0 {
 		return nil, nil
 	}
