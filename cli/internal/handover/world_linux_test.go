@@ -256,7 +256,7 @@ func (w *world) expectInDocker() {
 		}
 
 		beside, _ := filepath.Glob(filepath.Dir(path) + "/*")
-		if len(beside) != 2 || w.read(beside[1]) != "old\n" {
+		if len(beside) != 2 || w.read(filepath.Join(beside[1], filepath.Base(path))) != "old\n" {
 			w.t.Errorf("the volume has %q, want the new and the old data", beside)
 		}
 	}
