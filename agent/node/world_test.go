@@ -220,6 +220,9 @@ func (w *world) get(name string) *corev1.Pod {
 }
 
 func (w *world) delete(name string, grace int64) {
+	w.mu.Lock() // a concurrent Report would write the Pod back without its deletion
+	defer w.mu.Unlock()
+
 	pod := w.get(name)
 	pod.DeletionTimestamp = &metav1.Time{Time: time.Now().Add(w.clientSkew + time.Duration(grace)*time.Second)}
 	pod.DeletionGracePeriodSeconds = &grace
