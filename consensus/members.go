@@ -163,17 +163,17 @@ func (n *Node) ReplaceVoter(ctx context.Context, old, successor string, prevInde
 	}
 	defer resume()
 
-	var promotion raft.IndexFuture
+	var promoted raft.IndexFuture
 	err = n.change(ctx, "add voter "+successor, func(r *raft.Raft, timeout time.Duration) raft.Future {
-		promotion = r.AddVoter(raft.ServerID(successor), raft.ServerAddress(successor), prevIndex, timeout)
-		return promotion
+		promoted = n.promote(r, raft.ServerID(successor), prevIndex, timeout)
+		return promoted
 	})
 	if err != nil {
 		return err
 	}
 
 	return n.reconfigure(ctx, "demote "+old, func(r *raft.Raft, timeout time.Duration) raft.Future {
-		demotion := r.DemoteVoter(raft.ServerID(old), promotion.Index(), timeout)
+		demotion := r.DemoteVoter(raft.ServerID(old), promoted.Index(), timeout)
 		return futureFunc(func() error {
 			defer resume()
 			return demotion.Error()

@@ -134,6 +134,7 @@ type Node struct {
 
 	raft            atomic.Pointer[raft.Raft]  // nil before and after Run
 	leadership      atomic.Pointer[leadership] // nil unless this node leads
+	promotion       atomic.Pointer[promotion]  // the latest one, or nil
 	leader          leaderCell
 	firstLeaderTerm atomic.Uint64    // term in which a leader was first seen; 0 until then
 	leaderships     chan *leadership // holds only the latest leadership
@@ -165,7 +166,10 @@ func Open(cfg Config) (*Node, error) {
 		leaderships:     make(chan *leadership, 1),
 		failedTransfers: map[string]failedTransfer{},
 	}
-	gate.hold = n.holdDeparture
+	gate.hold = func(to raft.ServerID, req *raft.AppendEntriesRequest) error {
+		n.holdPromotion(to, req)
+		return n.holdDeparture(to, req)
+	}
 	n.leader.changed = make(chan struct{})
 	n.writes = newDiskWatch(&n.cfg, n.stalled, n.recovered)
 	n.logs, err = newLogStore(cfg.Log, cfg.Snapshots, n.writes)
