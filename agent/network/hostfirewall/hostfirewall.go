@@ -216,24 +216,24 @@ func (k *Keeper) syncChains(ctx context.Context) (found problem, repaired bool, 
 	k.protected = slices.DeleteFunc(slices.Clone(k.restricted), func(p publishedPort) bool { return slices.Contains(unprotected, p) })
 	k.mu.Unlock()
 
+	// The chains close other ports, so they are repaired even if this fails.
 	_, direct := split(unprotected)
-	if err := firewall.CloseHostPorts(direct); err != nil {
-		return found, false, err
-	}
+	errClose := firewall.CloseHostPorts(direct)
 	if k.cfg.Manage {
 		for i, desired := range h.withChains(unprotected) {
 			updated, err := firewall.Update(ctx, dumps[i], desired)
 			if err != nil {
-				return found, repaired, err
+				return found, repaired, errors.Join(errClose, err)
 			}
 			repaired = repaired || updated
 		}
 	}
 
+	err = errors.Join(errRead, errClose)
 	if len(unprotected) > 0 {
-		return unprotectedProblem(unprotected, k.cfg.Manage && len(dumps) > 0), repaired, errRead
+		return unprotectedProblem(unprotected, k.cfg.Manage && len(dumps) > 0), repaired, err
 	}
-	return bypassProblem(h.bypassing(k.published)), repaired, errRead
+	return bypassProblem(h.bypassing(k.published)), repaired, err
 }
 
 // readIPTables runs no program if there is nothing to maintain or to report.
