@@ -8,12 +8,16 @@ import (
 	"github.com/skein-dev/skein/internal/docker/dockerengine"
 )
 
-// readHostSockets finds the ports of the candidates' running containers that use the host's network.
+// readHostSockets finds the ports of the candidates' containers that use the host's network.
 func (h *host) readHostSockets(ctx context.Context, in *plan.Input) error {
 	in.HostSockets = map[string][]plan.HostSocket{}
 	for _, candidate := range in.Candidates {
 		for _, c := range candidate.Containers {
-			if !c.HostConfig.NetworkMode.IsHost() || c.State.Pid == 0 {
+			if !c.HostConfig.NetworkMode.IsHost() {
+				continue
+			}
+			if c.State.Pid == 0 {
+				candidate.Notes = append(candidate.Notes, unknownPortsNote(dockerengine.Service(c), "it is not running"))
 				continue
 			}
 
@@ -23,10 +27,13 @@ func (h *host) readHostSockets(ctx context.Context, in *plan.Input) error {
 			}
 			in.HostSockets[c.ID], err = socketsOf(pids)
 			if err != nil { // the kernel may lack socket diagnostics
-				note := fmt.Sprintf("cannot list the ports of %s, so only each node's own firewall protects them: %v", dockerengine.Service(c), err)
-				candidate.Notes = append(candidate.Notes, note)
+				candidate.Notes = append(candidate.Notes, unknownPortsNote(dockerengine.Service(c), err.Error()))
 			}
 		}
 	}
 	return nil
+}
+
+func unknownPortsNote(service, reason string) string {
+	return fmt.Sprintf("cannot list the ports of %s, so only each node's own firewall protects them: %s", service, reason)
 }
