@@ -9,6 +9,9 @@ import (
 	"io/fs"
 	"log/slog"
 	"maps"
+	"os"
+	"path/filepath"
+	"reflect"
 	"slices"
 	"sync"
 	"time"
@@ -88,7 +91,7 @@ type Keeper struct {
 	writing     chan struct{}
 	directories []directory
 	names       map[string]volumename.Name // from the leader, by volume ID
-	named       map[string]bool            // the directories whose file is up to date, by path
+	named       map[string]fs.FileInfo     // the files that are up to date, by the path of their directory
 
 	mu         sync.Mutex
 	projects   map[string]volumename.Project // as on disk; nil until it has been read
@@ -101,7 +104,7 @@ type Keeper struct {
 func New(cfg Config) *Keeper {
 	return &Keeper{
 		cfg: cfg, log: cfg.Logger.With("component", "names"), wake: notify.New(), podsChanged: true,
-		writing: make(chan struct{}, 1), named: map[string]bool{}, unreported: true,
+		writing: make(chan struct{}, 1), named: map[string]fs.FileInfo{}, unreported: true,
 	}
 }
 
@@ -254,9 +257,20 @@ func (k *Keeper) readAssignment() error {
 	}
 	k.assignment = assignment
 	k.assignmentVersion = version
-	clear(k.named) // a directory may be replaced by another with the same path
+	k.forgetChangedFiles() // a directory may be replaced by another with the same path
 	return nil
 }
+
+// forgetChangedFiles marks the files as outdated that were replaced, modified or removed since they
+// were written. The caller holds writing.
+func (k *Keeper) forgetChangedFiles() {
+	maps.DeleteFunc(k.named, func(dir string, written fs.FileInfo) bool {
+		now, err := statName(dir)
+		return err != nil || !os.SameFile(written, now) || !written.ModTime().Equal(now.ModTime())
+	})
+}
+
+func statName(dir string) (fs.FileInfo, error) { return os.Lstat(filepath.Join(dir, volumename.File)) }
 
 // listDirectories updates k.directories. The caller holds writing.
 func (k *Keeper) listDirectories() error {
@@ -268,9 +282,11 @@ func (k *Keeper) listDirectories() error {
 		return err
 	}
 
-	named := map[string]bool{}
+	named := map[string]fs.FileInfo{}
 	for _, dir := range directories {
-		named[dir.path] = k.named[dir.path]
+		if file := k.named[dir.path]; file != nil {
+			named[dir.path] = file
+		}
 	}
 	k.directories = directories
 	k.named = named
@@ -337,12 +353,7 @@ func (k *Keeper) applyResponse(ctx context.Context, res *skeinv1.ReportNamesResp
 	}
 
 	if res.GetVersion() != k.version {
-		k.names = map[string]volumename.Name{}
-		for id, name := range res.GetNames() {
-			k.names[id] = namemsg.NameOf(name)
-		}
-		clear(k.named)
-
+		k.setNames(res.GetNames())
 		for _, project := range res.GetProjects() {
 			errs = append(errs, k.merge(namemsg.ProjectOf(project)))
 		}
@@ -363,36 +374,55 @@ func (k *Keeper) applyResponse(ctx context.Context, res *skeinv1.ReportNamesResp
 	return len(missing) == 0, errors.Join(errs...)
 }
 
+// setNames replaces the names, and marks the files as outdated that may differ. The caller holds writing.
+func (k *Keeper) setNames(messages map[string]*skeinv1.VolumeName) {
+	names := map[string]volumename.Name{}
+	for id, message := range messages {
+		names[id] = namemsg.NameOf(message)
+	}
+
+	for _, dir := range k.directories {
+		if !reflect.DeepEqual(names[dir.id], k.names[dir.id]) {
+			delete(k.named, dir.path)
+		}
+	}
+	k.forgetChangedFiles()
+	k.names = names
+}
+
 // writeNames updates the outdated files of a project's volumes, or of all if project is empty. The
 // caller holds writing.
 func (k *Keeper) writeNames(project string) error {
 	outdated := slices.DeleteFunc(slices.Clone(k.directories), func(dir directory) bool {
 		name, hasName := k.names[dir.id]
 		selected := project == "" || name.Project == project
-		return !hasName || !selected || k.named[dir.path]
+		return !hasName || !selected || k.named[dir.path] != nil
 	})
 
 	// Concurrent syncs share the commits of the file system's journal.
 	var writes errgroup.Group
 	writes.SetLimit(maxWrites)
+	files := make([]fs.FileInfo, len(outdated))
 	errs := make([]error, len(outdated))
 	for i, dir := range outdated {
 		writes.Go(func() error {
-			errs[i] = k.writeName(dir.path, k.names[dir.id])
+			files[i], errs[i] = k.writeName(dir.path, k.names[dir.id])
 			return nil
 		})
 	}
 	_ = writes.Wait() // errs has the results
 
 	for i, dir := range outdated {
-		k.named[dir.path] = errs[i] == nil
+		if errs[i] == nil {
+			k.named[dir.path] = files[i]
+		}
 	}
 	wasRenamed := func(err error) bool { return errors.Is(err, fs.ErrNotExist) }
 	return errors.Join(slices.DeleteFunc(errs, wasRenamed)...)
 }
 
-// writeName adds the images that have run to a name from the leader, and stores it.
-func (k *Keeper) writeName(dir string, name volumename.Name) error {
+// writeName adds the images that have run to a name from the leader, stores it, and returns the file.
+func (k *Keeper) writeName(dir string, name volumename.Name) (fs.FileInfo, error) {
 	stored, _ := volumename.Read(dir) // a damaged file is replaced
 	name.Ran = stored.Ran
 
@@ -403,9 +433,12 @@ func (k *Keeper) writeName(dir string, name volumename.Name) error {
 		name.Ran = name.Ran.Merge(k.runsOf(name.Project))
 	}
 	if err := volumename.Write(dir, name); err != nil {
-		return err
+		return nil, err
 	}
-	return clearStaged(dir)
+	if err := clearStaged(dir); err != nil {
+		return nil, err
+	}
+	return statName(dir)
 }
 
 // lock acquires writing.

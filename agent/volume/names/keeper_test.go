@@ -217,6 +217,21 @@ func TestDamagedNameIsRewrittenAtStart(t *testing.T) {
 	}
 }
 
+func TestReplacedDirectoryIsNamedAgain(t *testing.T) {
+	f := newFixture(t)
+	f.write(map[string]string{"v/data/f": ""})
+	f.name(false)
+	want := f.read("v")
+
+	f.write(map[string]string{".new/data/f": "", ".new/" + volumename.File: "\x00"})
+	f.check(os.RemoveAll(filepath.Join(f.dir, "v")))
+	f.check(os.Rename(filepath.Join(f.dir, ".new"), filepath.Join(f.dir, "v")))
+	f.name(false)
+	if diff := cmp.Diff(want, f.read("v")); diff != "" {
+		t.Errorf("name (-want +got):\n%s", diff)
+	}
+}
+
 func TestNewClusterLeavesRecordOfUnknownVolume(t *testing.T) {
 	f := newFixture(t)
 	f.write(map[string]string{"v/data/f": ""})
