@@ -21,15 +21,32 @@ func (c *Controller) JoinCut(ctx context.Context, node, id string, stage storage
 // SnapshotForRelease advances a request, and returns the state of each claim. The mirrored claims with
 // data get one snapshot, and always have the same state. A snapshot that fails is not an error.
 func (c *Controller) SnapshotForRelease(ctx context.Context, req storage.ReleaseSnapshotRequest) (claims []storage.ReleaseClaim, err error) {
-	err = c.commitPass(ctx, func(p *pass) error {
-		claims = p.snapshots.SnapshotClaims(req)
-		return nil
+	err = c.inTurn(ctx, func(ctx context.Context) error {
+		// Most calls poll an attempt, which needs no pass over all volumes.
+		poll := c.newPass()
+		if err := poll.view.ReadNamespace(req.Namespace); err != nil {
+			return err
+		}
+		if poll.snapshots.HasAttempt(req) {
+			claims = poll.snapshots.SnapshotClaims(req)
+			return nil
+		}
+
+		return c.runPass(ctx, func(p *pass) error {
+			claims = p.snapshots.SnapshotClaims(req)
+			return nil
+		})
 	})
 	return claims, err
 }
 
 // commitPass is like handleRequest for a request that concerns several groups.
 func (c *Controller) commitPass(ctx context.Context, apply func(*pass) error) error {
+	return c.inTurn(ctx, func(ctx context.Context) error { return c.runPass(ctx, apply) })
+}
+
+// inTurn calls attempt with the turn held, and again after a conflict.
+func (c *Controller) inTurn(ctx context.Context, attempt func(context.Context) error) error {
 	return c.term.Step(ctx, controller.Everything, func(ctx context.Context, _ state.Key) (time.Duration, error) {
 		release, err := c.term.TakeTurn(ctx)
 		if err != nil {
@@ -37,19 +54,24 @@ func (c *Controller) commitPass(ctx context.Context, apply func(*pass) error) er
 		}
 		defer release()
 
-		p, err := c.beginPass()
-		if err != nil {
-			return 0, err
-		}
-		if err := apply(p); err != nil {
-			return 0, err
-		}
-
-		if err := p.write(); err != nil {
-			return 0, err
-		}
-		return 0, p.txn.Commit(ctx) // the changed VolumeStates trigger the next pass
+		return 0, attempt(ctx)
 	})
+}
+
+// runPass commits a pass whose only step is apply. The caller holds the turn.
+func (c *Controller) runPass(ctx context.Context, apply func(*pass) error) error {
+	p, err := c.beginPass()
+	if err != nil {
+		return err
+	}
+	if err := apply(p); err != nil {
+		return err
+	}
+
+	if err := p.write(); err != nil {
+		return err
+	}
+	return p.txn.Commit(ctx) // the changed VolumeStates trigger the next pass
 }
 
 // RetainReleaseSnapshots records why the snapshots of a namespace's releases are kept, and deletes those

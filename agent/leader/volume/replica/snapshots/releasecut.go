@@ -49,6 +49,31 @@ func (m *Manager) SnapshotClaims(req storage.ReleaseSnapshotRequest) []storage.R
 	return claims
 }
 
+// HasAttempt reports whether SnapshotClaims would only report on an attempt that has been started.
+func (m *Manager) HasAttempt(req storage.ReleaseSnapshotRequest) bool {
+	var volumes []*model.Volume
+	for _, name := range req.Claims {
+		if v, _ := m.volumeToSave(req.Namespace, name); v != nil {
+			volumes = append(volumes, v)
+		}
+	}
+	if len(volumes) == 0 {
+		return false
+	}
+
+	attempts := releaseSnapshots(volumes[0])
+	first := slices.IndexFunc(attempts, func(s storage.Snapshot) bool { return s.Request == req.Request })
+	return first >= 0 && allHave(volumes, attempts[first])
+}
+
+// allHave reports whether all volumes list a snapshot in the same phase.
+func allHave(volumes []*model.Volume, snapshot storage.Snapshot) bool {
+	return !slices.ContainsFunc(volumes, func(v *model.Volume) bool {
+		part := v.State.Mirror.Snapshot(snapshot.ID)
+		return part == nil || part.Phase != snapshot.Phase
+	})
+}
+
 // volumeToSave returns the volume of a claim, or nil and the reason why it gets no snapshot.
 func (m *Manager) volumeToSave(namespace, claim string) (*model.Volume, storage.ClaimState) {
 	key := model.ClaimKey(namespace, claim)
@@ -99,11 +124,7 @@ func (m *Manager) currentAttempt(volumes []*model.Volume, request string) (snaps
 				continue
 			}
 
-			lacksIt := func(other *model.Volume) bool {
-				part := other.State.Mirror.Snapshot(snapshot.ID)
-				return part == nil || part.Phase != snapshot.Phase
-			}
-			if !slices.ContainsFunc(volumes, lacksIt) {
+			if allHave(volumes, snapshot) {
 				return snapshot, true
 			}
 			m.dropReleaseSnapshot(snapshot, "it does not cover all volumes of the release")

@@ -74,7 +74,7 @@ func (m *Manager) RetainForReleases(namespace string, reasons map[string]storage
 // IsRetained reports whether RetainForReleases is known to have nothing to change. It reads the store
 // itself, so the view may be empty.
 func (m *Manager) IsRetained(namespace string, reasons map[string]storage.KeepReason) bool {
-	for _, row := range m.volumesPossiblyIn(namespace) {
+	for _, row := range m.View.VolumesPossiblyIn(namespace) {
 		v, err := m.View.ReadVolume(row)
 		if err != nil {
 			return false
@@ -95,23 +95,6 @@ func (m *Manager) IsRetained(namespace string, reasons map[string]storage.KeepRe
 		}
 	}
 	return true
-}
-
-// volumesPossiblyIn returns the PersistentVolumes that are not known to belong to another namespace.
-func (m *Manager) volumesPossiblyIn(namespace string) []*state.Row {
-	all := m.View.Store.List(object.KindPersistentVolume, "", "")
-
-	m.View.Cache.Lock()
-	defer m.View.Cache.Unlock()
-
-	var rows []*state.Row
-	for _, row := range all {
-		cached := m.View.Cache.Volumes[row.Key.Name]
-		if cached == nil || cached.Claim.Namespace == "" || cached.Claim.Namespace == namespace {
-			rows = append(rows, row)
-		}
-	}
-	return rows
 }
 
 // inheritName removes the suffix that UnusedName gave a snapshot because of one that is now dropped.

@@ -10,6 +10,7 @@ import (
 	"github.com/skein-dev/skein/agent/leader/volume/replica/model"
 	"github.com/skein-dev/skein/agent/leader/volume/replica/reports"
 	"github.com/skein-dev/skein/agent/object"
+	"github.com/skein-dev/skein/consensus/state"
 )
 
 // A View is the state of the cluster that a pass plans with. Its nodes and volumes are working
@@ -36,9 +37,36 @@ func New(term *controller.Term, volumes *model.Reader, table *reports.Table) *Vi
 // Read reads all nodes and all built-in volumes, and forms the consistency groups. The replicas of a
 // mirrored volume are left to the caller, because they depend on how long its mirrors have failed.
 func (w *View) Read() error {
+	return w.read(w.Store.List(object.KindPersistentVolume, "", ""))
+}
+
+// ReadNamespace is like Read, but omits most volumes of other namespaces. The nodes' assignments
+// cannot be derived from such a view.
+func (w *View) ReadNamespace(namespace string) error {
+	return w.read(w.VolumesPossiblyIn(namespace))
+}
+
+// VolumesPossiblyIn returns the PersistentVolumes that are not known to belong to another namespace.
+func (w *View) VolumesPossiblyIn(namespace string) []*state.Row {
+	all := w.Store.List(object.KindPersistentVolume, "", "")
+
+	w.Cache.Lock()
+	defer w.Cache.Unlock()
+
+	var rows []*state.Row
+	for _, row := range all {
+		cached := w.Cache.Volumes[row.Key.Name]
+		if cached == nil || cached.Claim.Namespace == "" || cached.Claim.Namespace == namespace {
+			rows = append(rows, row)
+		}
+	}
+	return rows
+}
+
+func (w *View) read(volumes []*state.Row) error {
 	w.readNodes()
 
-	for _, row := range w.Store.List(object.KindPersistentVolume, "", "") {
+	for _, row := range volumes {
 		v, err := w.ReadVolume(row)
 		if err != nil {
 			return err
