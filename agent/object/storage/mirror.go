@@ -113,7 +113,10 @@ func (s *MirrorState) Set(next mirrorstate.Record, now time.Time) {
 		}
 	}
 	s.Record = next
-	s.StaleSince = stale
+	s.StaleSince = nil // as after decoding, so that an unchanged state compares equal to its row
+	if len(stale) > 0 {
+		s.StaleSince = stale
+	}
 }
 
 // Diverged reports whether a copy with the stored record may have writes that the volume with the

@@ -135,6 +135,10 @@ func (p *pass) syncInventory() error {
 // deleted, and how long to keep their data.
 func (p *pass) updateAssignments() error {
 	for node, deadlines := range p.deadlines {
+		if len(deadlines) == 0 {
+			deadlines = nil // as after decoding, so that an unchanged assignment compares equal to its row
+		}
+
 		update := func(assignment *storage.VolumeAssignment) { assignment.Deleted = deadlines }
 		ops, err := object.UpdateVolumeAssignment(p.term.Store, node, update)
 		if err != nil {
