@@ -141,6 +141,7 @@ func (c *converter) convert() {
 	c.declareNetworks()
 	c.linkDependencies()
 	c.replaceNodes()
+	c.placeOnOrigin()
 	c.placeMounts()
 	c.bindJobsToData()
 	c.versionFiles()

@@ -142,21 +142,3 @@ func (c *converter) warnUnsealed(key string) {
 			`declare it as "{name: %[1]s, internal: true}"`, d.Name)
 	}
 }
-
-// pinToHostGateway ties the Pod to the host on which host-gateway had its meaning in Docker, and returns that
-// address. It returns "" if the project has not moved, or if the Pod belongs on another node.
-func (p *pod) pinToHostGateway() string {
-	origin := p.c.origin()
-	if origin == nil || !origin.HostGateway.IsValid() {
-		return ""
-	}
-	if node, selected := p.selector[hostnameLabel]; selected && node != origin.Node {
-		return ""
-	}
-	if placing := p.c.placing; placing != nil && placing.Spec.Node != origin.Node {
-		return ""
-	}
-
-	p.selector[hostnameLabel] = origin.Node
-	return origin.HostGateway.String()
-}

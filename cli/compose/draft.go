@@ -24,9 +24,10 @@ type draft struct {
 	at string // source line in the Compose file
 
 	// These fields are set only for a workload.
-	service   string
-	template  *corev1.PodTemplateSpec // points into apiObject
-	nodePaths bool                    // see pod.nodePaths
+	service     string
+	template    *corev1.PodTemplateSpec // points into apiObject
+	nodePaths   bool                    // see pod.nodePaths
+	needsOrigin bool                    // see pod.needsOrigin
 }
 
 func (d *draft) kind() string { return d.GetObjectKind().GroupVersionKind().Kind }
@@ -62,6 +63,7 @@ func (d *draft) markWorkload(p *pod, template *corev1.PodTemplateSpec) {
 	d.service = p.group[0].Name
 	d.template = template
 	d.nodePaths = p.nodePaths
+	d.needsOrigin = p.needsOrigin
 }
 
 // workloads returns the objects that run services.

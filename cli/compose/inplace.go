@@ -269,7 +269,7 @@ func (p *pod) recordPlaced() {
 		return
 	}
 
-	_, selectsNode := p.selector[hostnameLabel]
+	selectsNode := p.selector[hostnameLabel] != "" || p.needsOrigin
 	mounts := inplace.Mounts{Paths: p.placed, OwnNode: len(p.placed) > 0 && selectsNode}
 	p.annotations[inplace.Annotation] = mounts.String()
 	at := p.at(p.group[0])
@@ -359,8 +359,5 @@ func (c *converter) pin(spec *corev1.PodSpec, t placedTemplate) {
 		c.localRefusals++ // the first pass does not know which nodes have been replaced
 		return
 	}
-	if spec.NodeSelector == nil {
-		spec.NodeSelector = map[string]string{}
-	}
-	spec.NodeSelector[hostnameLabel] = node
+	selectNode(spec, node)
 }

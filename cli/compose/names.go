@@ -156,6 +156,10 @@ func (p *pod) resolvesNetworks() bool { return p.group[0].NetworkMode != "host" 
 func (p *pod) network(spec *corev1.PodSpec) {
 	s := p.group[0]
 	spec.HostNetwork = s.NetworkMode == "host"
+	if spec.HostNetwork {
+		p.pinToHostFirewall()
+	}
+
 	p.hostname(s, spec)
 	p.nameReplicas(s)
 	p.dns(s, spec)

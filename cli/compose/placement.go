@@ -2,7 +2,6 @@ package compose
 
 import (
 	"math"
-	"net/netip"
 	"slices"
 	"strconv"
 	"strings"
@@ -103,6 +102,8 @@ func (p *pod) constrain(at, constraint string) []corev1.NodeSelectorRequirement 
 		p.c.refuse(at, "use node.hostname == NAME, node.labels.KEY == VALUE or node.platform.arch == ARCH", "the constraint %s is not supported", quote(constraint))
 		return nil
 	}
+
+	p.choosesNodes = p.choosesNodes || label != archLabel
 	if equal {
 		p.requireLabel(at, label, value)
 		return nil
@@ -133,26 +134,20 @@ func (p *pod) spread(s types.ServiceConfig) []corev1.TopologySpreadConstraint {
 	return out
 }
 
-// preferOrigin keeps a Pod with a loopback port on the node from which its project has moved, while that
-// node works. The port's clients, such as a proxy, are programs of that host.
-func (p *pod) preferOrigin(spec *corev1.PodSpec) {
-	origin := p.c.origin()
-	if origin == nil || p.selector[hostnameLabel] != "" || !slices.ContainsFunc(spec.Containers, hasLoopbackPort) {
-		return
+func selectNode(spec *corev1.PodSpec, node string) {
+	if spec.NodeSelector == nil {
+		spec.NodeSelector = map[string]string{}
 	}
+	spec.NodeSelector[hostnameLabel] = node
+}
 
+func preferNode(spec *corev1.PodSpec, node string) {
 	if spec.Affinity == nil {
 		spec.Affinity = &corev1.Affinity{NodeAffinity: &corev1.NodeAffinity{}}
 	}
-	isOrigin := corev1.NodeSelectorRequirement{Key: hostnameLabel, Operator: corev1.NodeSelectorOpIn, Values: []string{origin.Node}}
-	spec.Affinity.NodeAffinity.PreferredDuringSchedulingIgnoredDuringExecution = []corev1.PreferredSchedulingTerm{
-		{Weight: 100, Preference: corev1.NodeSelectorTerm{MatchExpressions: []corev1.NodeSelectorRequirement{isOrigin}}},
-	}
-}
 
-func hasLoopbackPort(c corev1.Container) bool {
-	return slices.ContainsFunc(c.Ports, func(port corev1.ContainerPort) bool {
-		addr, _ := netip.ParseAddr(port.HostIP) // zero for all addresses
-		return addr.IsLoopback()
-	})
+	isNode := corev1.NodeSelectorRequirement{Key: hostnameLabel, Operator: corev1.NodeSelectorOpIn, Values: []string{node}}
+	spec.Affinity.NodeAffinity.PreferredDuringSchedulingIgnoredDuringExecution = []corev1.PreferredSchedulingTerm{
+		{Weight: 100, Preference: corev1.NodeSelectorTerm{MatchExpressions: []corev1.NodeSelectorRequirement{isNode}}},
+	}
 }

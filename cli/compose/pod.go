@@ -29,6 +29,8 @@ type pod struct {
 	hostPorts      bool                 // uses host ports, so old and new Pods cannot overlap
 	exclusive      bool                 // writes to a host path or has a volume with one writer, so they cannot either
 	nodePaths      bool                 // mounts host paths without selecting a node
+	choosesNodes   bool                 // has a constraint on the names or labels of nodes
+	needsOrigin    bool                 // runs only on the node from which its project has moved
 
 	ipv6     []binding       // the ports on which Docker would listen over IPv6
 	overIPv4 map[string]bool // the names of those in published on which it would listen over IPv4
@@ -52,8 +54,7 @@ func (p *pod) spec() corev1.PodSpec {
 	}
 
 	p.placement(&spec)
-	p.network(&spec) // it may select a node, unless the constraints have
-	p.preferOrigin(&spec)
+	p.network(&spec)
 	if len(p.selector) > 0 { // a node that converter.pin adds later must not reach an empty Build.selector
 		spec.NodeSelector = p.selector
 	}

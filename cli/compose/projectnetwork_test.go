@@ -2,7 +2,6 @@ package compose
 
 import (
 	"context"
-	"fmt"
 	"net/netip"
 	"slices"
 	"strings"
@@ -268,43 +267,6 @@ func TestApplyKeepsWhatTheMoveHasStored(t *testing.T) {
 	}
 	if len(m.Warnings) > 0 {
 		t.Errorf("warnings: %v", m.Warnings)
-	}
-}
-
-func TestHostGatewayOfAMovedProject(t *testing.T) {
-	t.Parallel()
-	const text = `services:
-  chat: {image: chat, extra_hosts: ["host.docker.internal:host-gateway"]}
-  elsewhere: {image: chat, extra_hosts: ["host.docker.internal:host-gateway"], deploy: {placement: {constraints: [node.hostname == n2]}}}
-  plain: {image: chat}
-`
-	workloads := workloadFields(mustConvert(t, networkOptions(text, movedShop())))
-	for service, want := range map[string]string{
-		"chat":      "[map[hostnames:[host.docker.internal] ip:172.17.0.1]] on n1",
-		"elsewhere": "<nil> on n2",
-		"plain":     "<nil> on <nil>",
-	} {
-		spec := nestedObject(workloads[service], "spec", "template", "spec")
-		if got := fmt.Sprint(spec["hostAliases"], " on ", nestedObject(spec, "nodeSelector")[hostnameLabel]); got != want {
-			t.Errorf("%s: %s, want %s", service, got, want)
-		}
-	}
-}
-
-func TestLoopbackPortOfAMovedProjectPrefersItsNode(t *testing.T) {
-	t.Parallel()
-	const text = `services:
-  local: {image: web, ports: ["127.0.0.1:8080:80"]}
-  public: {image: web, ports: ["8081:80"]}
-  pinned: {image: web, ports: ["127.0.0.1:8082:80"], deploy: {placement: {constraints: [node.hostname == n2]}}}
-`
-	workloads := workloadFields(mustConvert(t, networkOptions(text, movedShop())))
-	for service, want := range map[string]bool{"local": true, "public": false, "pinned": false} {
-		affinity := nestedObject(workloads[service], "spec", "template", "spec", "affinity", "nodeAffinity")
-		preferred := fmt.Sprint(affinity["preferredDuringSchedulingIgnoredDuringExecution"])
-		if strings.Contains(preferred, "values:[n1]") != want {
-			t.Errorf("%s has the preferences %s", service, preferred)
-		}
 	}
 }
 

@@ -35,5 +35,5 @@ func (h *host) readHostSockets(ctx context.Context, in *plan.Input) error {
 }
 
 func unknownPortsNote(service, reason string) string {
-	return fmt.Sprintf("cannot list the ports of %s, so only each node's own firewall protects them: %s", service, reason)
+	return fmt.Sprintf("cannot list the ports of %s, so a rebuilt server needs this firewall to protect them: %s", service, reason)
 }
