@@ -52,3 +52,9 @@ func OriginalOf(aside string) string {
 	}
 	return aside[:max(0, strings.LastIndexByte(aside, '.'))]
 }
+
+// HeldBy returns the path whose old files a holder has. ok is false if name is not that of a holder.
+func HeldBy(name string) (original string, ok bool) {
+	suffix := path.Ext(name)
+	return strings.TrimSuffix(name, suffix), holderSuffix.MatchString(suffix)
+}

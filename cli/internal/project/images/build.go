@@ -194,6 +194,10 @@ func (b *builder) build(ctx context.Context, build *compose.Build, platforms map
 			return err
 		}
 	}
+	if err := checkContext(build); err != nil {
+		return err
+	}
+
 	args := append([]string{"build"}, build.Flags...)
 	if platform := platforms[build]; platform != "" {
 		args = append(args, "--platform="+platform)
