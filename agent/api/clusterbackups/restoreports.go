@@ -1,8 +1,6 @@
 package clusterbackups
 
 import (
-	"fmt"
-	"slices"
 	"strings"
 
 	corev1 "k8s.io/api/core/v1"
@@ -20,28 +18,17 @@ func (r *restore) warnOpenedPorts(changed object.Object) error {
 		return nil
 	}
 
-	opened := publicPorts(svc)
+	var current *corev1.Service
 	if row, exists := store.Get(object.KeyOf(svc)); exists {
-		current, err := object.Decode[corev1.Service](row)
+		var err error
+		current, err = object.Decode[corev1.Service](row)
 		if err != nil {
 			return err
 		}
-		opened = slices.DeleteFunc(opened, func(port string) bool { return slices.Contains(publicPorts(current), port) })
 	}
 
-	if len(opened) > 0 {
+	if opened := networking.OpenedPorts(current, svc); len(opened) > 0 {
 		r.warn("%s exposes %s again, as it did at the time of the backup", describe(svc), strings.Join(opened, ", "))
 	}
 	return nil
-}
-
-// publicPorts returns the ports at which a Service admits clients from any address.
-func publicPorts(svc *corev1.Service) (ports []string) {
-	if !networking.Balanced(svc) || len(svc.Spec.LoadBalancerSourceRanges) > 0 {
-		return nil
-	}
-	for _, p := range svc.Spec.Ports {
-		ports = append(ports, fmt.Sprintf("%d/%s", p.Port, p.Protocol))
-	}
-	return ports
 }

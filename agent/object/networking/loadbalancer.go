@@ -27,6 +27,23 @@ func Balanced(s *corev1.Service) bool {
 	return s.Spec.Type == corev1.ServiceTypeLoadBalancer && s.Spec.LoadBalancerClass == nil
 }
 
+// OpenedPorts returns the ports, such as 80/TCP, that admit clients from any address only after a change
+// of a Service. before is nil for a new one.
+func OpenedPorts(before, after *corev1.Service) []string {
+	open := publicPorts(before)
+	return slices.DeleteFunc(publicPorts(after), func(port string) bool { return slices.Contains(open, port) })
+}
+
+func publicPorts(s *corev1.Service) (ports []string) {
+	if s == nil || !Balanced(s) || len(s.Spec.LoadBalancerSourceRanges) > 0 {
+		return nil
+	}
+	for _, p := range s.Spec.Ports {
+		ports = append(ports, fmt.Sprintf("%d/%s", p.Port, p.Protocol))
+	}
+	return ports
+}
+
 func validateLoadBalancer(p *schema.Problems, spec *corev1.ServiceSpec) {
 	for i, text := range spec.ExternalIPs {
 		if a, err := netip.ParseAddr(text); err != nil || !a.Is4() || spec.Type == corev1.ServiceTypeExternalName || spec.ClusterIP == corev1.ClusterIPNone {
