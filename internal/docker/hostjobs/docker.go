@@ -38,7 +38,8 @@ type call struct {
 	project *Project
 	program int // the index of "docker"
 	next    int
-	inLoop  bool // it also selects other projects, so that no replacement fits
+	inLoop  bool   // it also selects other projects, so that no replacement fits
+	signal  string // the value of --signal, once the operands are read
 }
 
 // readFlags consumes flags, and returns their values. short lists further flags that have a value.
@@ -47,6 +48,10 @@ func (c *call) readFlags(short ...string) map[string]string {
 	for c.next < len(c.words) && strings.HasPrefix(c.words[c.next].value, "-") {
 		name, value, hasValue := strings.Cut(c.words[c.next].value, "=")
 		c.next++
+		if len(name) > 2 && !hasValue && slices.Contains(short, name[:2]) { // as in -sHUP
+			name, value, hasValue = name[:2], name[2:], true
+		}
+
 		takesValue := slices.Contains(valueFlags, name) || slices.Contains(short, name)
 		if takesValue && !hasValue {
 			value = c.readWord()
@@ -66,13 +71,14 @@ func (c *call) readWord() string {
 
 // operands consumes the rest of the words, and returns those that are no flags or redirections.
 func (c *call) operands() (values []string) {
-	for c.readFlags("-t", "-s"); c.next < len(c.words); c.readFlags("-t", "-s") {
-		if c.isRedirection(c.next) {
-			break
+	for {
+		flags := c.readFlags("-t", "-s")
+		c.signal = cmp.Or(c.signal, flags["-s"], flags["--signal"])
+		if c.next >= len(c.words) || c.isRedirection(c.next) {
+			return values
 		}
 		values = append(values, c.readWord())
 	}
-	return values
 }
 
 func (c *call) isRedirection(i int) bool {
@@ -181,6 +187,11 @@ func (c *call) manage(verb string, services []string, isComplete bool) []change 
 		return "scale " + strings.Join(services, "="+replicas+" ") + "=" + replicas
 	}
 
+	signal := strings.TrimPrefix(strings.ToUpper(c.signal), "SIG")
+	if verb == "kill" && !slices.Contains([]string{"", "KILL", "9"}, signal) {
+		return c.signalEach(services, signal)
+	}
+
 	var replacement string
 	switch verb {
 	case "restart":
@@ -201,6 +212,15 @@ func (c *call) manage(verb string, services []string, isComplete bool) []change 
 		return c.advise(`for %s, use "skein -p %s %s"`, strings.Join(services, ", "), namespace, replacement)
 	}
 	return c.replace("%s", replacement)
+}
+
+// signalEach handles a signal that usually makes a program reload its files, and keep running.
+func (c *call) signalEach(services []string, signal string) (changes []change) {
+	for _, service := range services {
+		changes = append(changes, c.advise(`use "skein -p %s exec -T %s -- sh -c 'kill -%s 1'", or "skein -p %[1]s restart %[2]s" if the image has no shell`,
+			c.project.Namespace, service, signal)...)
+	}
+	return changes
 }
 
 func (c *call) compose() []change {

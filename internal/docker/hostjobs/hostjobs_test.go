@@ -58,6 +58,10 @@ func TestCommands(t *testing.T) {
 		`docker run --rm -v notes_data:/v busybox tar c /v`:                       `add ":ro"`,
 		`docker run --network=notes_default postgres pg_dump -h db`:               `no longer finds the services`,
 		`for c in other notes_db; do docker exec "$c" true; done`:                 `use "skein -p notes exec -T db -- COMMAND"`,
+		`docker kill -s HUP notes_db`:                                             `exec -T db -- sh -c 'kill -HUP 1'`,
+		`docker kill notes_db -sSIGUSR1`:                                          `exec -T db -- sh -c 'kill -USR1 1'`,
+		`docker compose -p notes kill --signal=1 db`:                              `exec -T db -- sh -c 'kill -1 1'`,
+		`docker kill -s KILL notes_db`:                                            `scale db=0`,
 		`docker stop $(docker ps -q) && tar c /var/lib/docker/volumes`:            `"docker ps" no longer lists notes`,
 
 		`for d in /home/ana/*/; do (cd "$d" && docker compose restart); done`:          `for notes, use "skein -p notes restart"`,
