@@ -35,7 +35,6 @@ import (
 	"github.com/skein-dev/skein/agent/api/volumes"
 	"github.com/skein-dev/skein/agent/object/inflight"
 	"github.com/skein-dev/skein/internal/protocol/websession"
-	"github.com/skein-dev/skein/proto/skein/v1/skeinv1connect"
 )
 
 type (
@@ -203,31 +202,9 @@ func (s *Server) NodeHandler() http.Handler {
 
 	forwarded := http.NewServeMux()
 	s.mountClientServices(forwarded)
-	mux.Handle("/"+skeinv1connect.ClusterServiceName+"/", s.authenticated(s.forwardedCaller, connectCall, s.forwarded(forwarded)))
-	mux.Handle("/"+skeinv1connect.InsideServiceName+"/", s.authenticated(s.forwardedCaller, connectCall, s.forwarded(forwarded)))
-	mux.Handle("/"+skeinv1connect.ImageServiceName+"/", s.authenticated(s.forwardedCaller, connectCall, s.forwarded(forwarded)))
-	mux.Handle("/"+skeinv1connect.RolloutServiceName+"/", s.authenticated(s.forwardedCaller, connectCall, s.forwarded(forwarded)))
-	mux.Handle("/"+skeinv1connect.ExplainServiceName+"/", s.authenticated(s.forwardedCaller, connectCall, s.forwarded(forwarded)))
-	mux.Handle("/"+skeinv1connect.PlacementServiceName+"/", s.authenticated(s.forwardedCaller, connectCall, s.forwarded(forwarded)))
-	mux.Handle("/"+skeinv1connect.StorageServiceName+"/", s.authenticated(s.forwardedCaller, connectCall, s.forwarded(forwarded)))
-	mux.Handle("/"+skeinv1connect.VolumeBackupServiceName+"/", s.authenticated(s.forwardedCaller, connectCall, s.forwarded(forwarded)))
-	mux.Handle("/"+skeinv1connect.StagedRestoreServiceName+"/", s.authenticated(s.forwardedCaller, connectCall, s.forwarded(forwarded)))
-	mux.Handle("/"+skeinv1connect.VolumeServiceName+"/", s.authenticated(s.forwardedCaller, connectCall, s.forwarded(forwarded)))
-	mux.Handle("/"+skeinv1connect.VolumeSnapshotServiceName+"/", s.authenticated(s.forwardedCaller, connectCall, s.forwarded(forwarded)))
-	mux.Handle("/"+skeinv1connect.VolumeSnapshotReadServiceName+"/", s.authenticated(s.forwardedCaller, connectCall, s.forwarded(forwarded)))
-	mux.Handle("/"+skeinv1connect.ProjectCopyServiceName+"/", s.authenticated(s.forwardedCaller, connectCall, s.forwarded(forwarded)))
-	mux.Handle("/"+skeinv1connect.ReleaseFileServiceName+"/", s.authenticated(s.forwardedCaller, connectCall, s.forwarded(forwarded)))
-	mux.Handle("/"+skeinv1connect.ClusterBackupServiceName+"/", s.authenticated(s.forwardedCaller, connectCall, s.forwarded(forwarded)))
-	mux.Handle("/"+skeinv1connect.NotificationServiceName+"/", s.authenticated(s.forwardedCaller, connectCall, s.forwarded(forwarded)))
-	mux.Handle("/"+skeinv1connect.DNSServiceName+"/", s.authenticated(s.forwardedCaller, connectCall, s.forwarded(forwarded)))
-	mux.Handle("/"+skeinv1connect.MaintenanceServiceName+"/", s.authenticated(s.forwardedCaller, connectCall, s.forwarded(forwarded)))
-	mux.Handle("/"+skeinv1connect.RouterLogServiceName+"/", s.authenticated(s.forwardedCaller, connectCall, s.forwarded(forwarded)))
-	mux.Handle("/"+skeinv1connect.DockerProjectServiceName+"/", s.authenticated(s.forwardedCaller, connectCall, s.forwarded(forwarded)))
-	mux.Handle("/"+skeinv1connect.ProjectNetworkServiceName+"/", s.authenticated(s.forwardedCaller, connectCall, s.forwarded(forwarded)))
-	mux.Handle("/"+skeinv1connect.PathMoveServiceName+"/", s.authenticated(s.forwardedCaller, connectCall, s.forwarded(forwarded)))
-	mux.Handle("/"+skeinv1connect.HostRestoreServiceName+"/", s.authenticated(s.forwardedCaller, connectCall, s.forwarded(forwarded)))
-	mux.Handle("/"+skeinv1connect.BackupDestinationServiceName+"/", s.authenticated(s.forwardedCaller, connectCall, s.forwarded(forwarded)))
-	mux.Handle("/"+skeinv1connect.UnknownVolumeServiceName+"/", s.authenticated(s.forwardedCaller, connectCall, s.forwarded(forwarded)))
+	for procedure := range procedures {
+		mux.Handle(procedure, s.authenticated(s.forwardedCaller, connectCall, s.forwarded(forwarded)))
+	}
 	mux.HandleFunc("GET "+objects.PathAudit, s.ServeAuditLog)
 	mux.Handle(pathKubernetes+"/", s.kubePeerHandler(s.forwardedCaller))
 	mux.Handle(websession.PathDashboard, s.authenticated(s.forwardedCaller, dashboardCall, s.forwarded(s.dashboard)))
