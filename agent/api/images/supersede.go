@@ -14,13 +14,22 @@ import (
 // deploys there afterwards. The tags of other namespaces stay, because the same name may mean an
 // unrelated program there.
 
-// hidingImage returns the image of a namespace that hides a different pushed image named ref, and
-// that shared image. It returns nil for both if there is no such pair.
-func (s *Server) hidingImage(namespace, ref string) (own, shared *object.Image) {
+// ownImage returns the image of a namespace that has the name ref of a pushed image, and that shared
+// image. It returns nil for both if there is no such pair.
+func (s *Server) ownImage(namespace, ref string) (own, shared *object.Image) {
 	rows := s.Cfg.Consensus.Store()
 	own = object.ImageOf(rows, object.NamespaceImage(namespace, ref))
 	shared = object.ImageOf(rows, ref)
-	if own == nil || shared == nil || shared.Spec.Registry || own.Spec.Digest == shared.Spec.Digest {
+	if own == nil || shared == nil || shared.Spec.Registry {
+		return nil, nil
+	}
+	return own, shared
+}
+
+// hidingImage is like ownImage, but requires that the images differ.
+func (s *Server) hidingImage(namespace, ref string) (own, shared *object.Image) {
+	own, shared = s.ownImage(namespace, ref)
+	if own == nil || own.Spec.Digest == shared.Spec.Digest {
 		return nil, nil
 	}
 	return own, shared
@@ -58,7 +67,8 @@ func (s *Server) supersede(ctx context.Context, own, shared *object.Image) error
 // warning for each image that stays hidden in other namespaces.
 func (s *Server) shareWith(ctx context.Context, namespace string, refs []string) (warnings []string, _ error) {
 	for _, ref := range refs {
-		if own, shared := s.hidingImage(namespace, ref); own != nil {
+		// The push of an unchanged image counts too, because it overrides an undo.
+		if own, shared := s.ownImage(namespace, ref); own != nil {
 			if err := s.supersede(ctx, own, shared); err != nil {
 				return nil, err
 			}

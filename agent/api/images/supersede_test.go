@@ -132,3 +132,19 @@ func TestRegistryImageDoesNotReplaceNamespaceImage(t *testing.T) {
 	w.wantInspected(w.admin, false, 1)
 	w.wantResolved(1, 2)
 }
+
+// A push overrides an undo only if it is newer, so the namespace's own tag needs its time.
+func TestPushOfAnUnchangedImageCounts(t *testing.T) {
+	w := newTwoTenants(t)
+	pushedAt := func() string {
+		return object.ImageOf(w.Consensus.Store(), object.NamespaceImage("shop", "app:latest")).Annotations["image.skein.dev/pushed"]
+	}
+	w.push(w.admin, "shop", 3)
+	first := pushedAt()
+
+	w.push(w.admin, "shop", 3)
+
+	if got := pushedAt(); got == first {
+		t.Errorf("the time of the push is still %s", got)
+	}
+}
