@@ -35,7 +35,8 @@ func (g *nodeGroup) openDirectorySnapshots() (*dirsnapshot.Service, error) {
 	}
 	return dirsnapshot.Open(dirsnapshot.Config{
 		Dir: directorySnapshotsDir(*g.cfg), DataDirs: []string{g.cfg.DataDir, filepath.Join(g.cfg.DataDir, VolumesDir)},
-		Volumes: store.ReplicaStore, Node: func() dirsnapshot.Node { return g.Node }, Untrusted: untrusted, Now: g.cfg.Host.Now, Logger: g.cfg.Logger,
+		Volumes: store.ReplicaStore, Node: func() dirsnapshot.Node { return g.Node }, Untrusted: untrusted, DockerPaths: g.dockerGuard.WritablePaths,
+		Now: g.cfg.Host.Now, Logger: g.cfg.Logger,
 	})
 }
 

@@ -7,11 +7,50 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/internal/docker/dockerproject"
 )
 
-// Readers returns the mounts of Docker's running containers. Like stored, it does not need the daemon.
+// A runningMount is a mount of one of Docker's running containers.
+type runningMount struct {
+	dockerproject.Reader
+	writable bool
+}
+
+// Readers returns the mounts of Docker's running containers.
 func (g *Guard) Readers(engineRoot string) (readers []dockerproject.Reader) {
+	for _, m := range g.runningMounts(engineRoot) {
+		readers = append(readers, m.Reader)
+	}
+	return readers
+}
+
+// WritablePaths returns the host paths to which running containers can write, in the engines from which
+// projects have moved to this node.
+func (g *Guard) WritablePaths() (paths []string, _ error) {
+	projects, err := object.DockerProjects(g.cfg.Replica.Store())
+	if err != nil {
+		return nil, err
+	}
+
+	roots := map[string]bool{}
+	for _, p := range projects {
+		if p.Node == g.cfg.Node {
+			roots[p.EngineRoot] = true
+		}
+	}
+	for root := range roots {
+		for _, m := range g.runningMounts(root) {
+			if m.writable && m.Source != "" {
+				paths = append(paths, m.Source)
+			}
+		}
+	}
+	return paths, nil
+}
+
+// runningMounts does not need the daemon, like stored.
+func (g *Guard) runningMounts(engineRoot string) (mounts []runningMount) {
 	if g.cfg.Host == nil {
 		return nil
 	}
@@ -24,6 +63,7 @@ func (g *Guard) Readers(engineRoot string) (readers []dockerproject.Reader) {
 			State       struct{ Pid int }
 			MountPoints map[string]struct {
 				Name, Source string
+				RW           bool
 				Spec         struct{ VolumeOptions struct{ Subpath string } }
 			}
 		}
@@ -37,10 +77,11 @@ func (g *Guard) Readers(engineRoot string) (readers []dockerproject.Reader) {
 			if m.Name != "" {
 				m.Source = filepath.Join(engineRoot, "volumes", m.Name, "_data", m.Spec.VolumeOptions.Subpath)
 			}
-			readers = append(readers, dockerproject.Reader{
+			reader := dockerproject.Reader{
 				Name: "Docker's container " + name, Restart: "docker restart " + name, PID: config.State.Pid, Source: m.Source, Target: target,
-			})
+			}
+			mounts = append(mounts, runningMount{Reader: reader, writable: m.RW})
 		}
 	}
-	return readers
+	return mounts
 }

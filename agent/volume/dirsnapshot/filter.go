@@ -15,11 +15,13 @@ const gitDir = ".git"
 type filter struct {
 	left  map[string]bool
 	found map[string]bool // the paths that it has omitted
+	// leavesGit is set for a host path, which may have the user's checkouts. A volume has only a service's data.
+	leavesGit bool
 }
 
-func newFilter(left []rawStr) *filter {
-	f := &filter{left: map[string]bool{}, found: map[string]bool{}}
-	for _, path := range left {
+func newFilter(p place) *filter {
+	f := &filter{left: map[string]bool{}, found: map[string]bool{}, leavesGit: p.Volume == ""}
+	for _, path := range p.Left {
 		f.left[string(path)] = true
 	}
 	return f
@@ -27,7 +29,10 @@ func newFilter(left []rawStr) *filter {
 
 func (f *filter) leaves(path string) bool {
 	name := path[strings.LastIndexByte(path, '/')+1:]
-	return name == gitDir || name == clusterbackup.MarkFile || strings.HasPrefix(name, clusterbackup.StagingPrefix) || f.left[path]
+	if name == gitDir && f.leavesGit {
+		return true
+	}
+	return name == clusterbackup.MarkFile || strings.HasPrefix(name, clusterbackup.StagingPrefix) || f.left[path]
 }
 
 func (f *filter) omit(path string) bool {

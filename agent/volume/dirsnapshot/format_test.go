@@ -20,8 +20,8 @@ func TestFirstFormatOpens(t *testing.T) {
 	if err := os.CopyFS(dir, os.DirFS("testdata/format17")); err != nil {
 		t.Fatal(err)
 	}
-	untrusted := func() ([]string, error) { return nil, nil }
-	s, err := Open(Config{Dir: dir, Untrusted: untrusted, Now: time.Now, Logger: slog.New(slog.DiscardHandler)})
+	none := func() ([]string, error) { return nil, nil }
+	s, err := Open(Config{Dir: dir, Untrusted: none, DockerPaths: none, Now: time.Now, Logger: slog.New(slog.DiscardHandler)})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -75,7 +75,7 @@ func (s *Service) newJob(ctx context.Context, namespace string) *job {
 
 // add adds a directory without reading it.
 func (j *job) add(d *directory) *reader {
-	r := &reader{directory: d, job: j, filter: newFilter(d.Left)}
+	r := &reader{directory: d, job: j, filter: newFilter(d.place)}
 	j.readers = append(j.readers, r)
 	return r
 }

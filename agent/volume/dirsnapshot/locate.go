@@ -60,6 +60,8 @@ type locator struct {
 	*Service
 	set  *skeinv1.DirectorySet
 	host *hostfiles.Host
+	// dockerPaths are left if they are inside a directory. Tools such as backup programs mount those above.
+	dockerPaths []string
 }
 
 // locate returns the directories of a set in their order. It blocks while a local disk hangs.
@@ -68,7 +70,11 @@ func (s *Service) locate(set *skeinv1.DirectorySet) (dirs []*directory, _ error)
 	if err != nil {
 		return nil, err
 	}
-	l := &locator{Service: s, set: set, host: host}
+	dockerPaths, err := s.cfg.DockerPaths()
+	if err != nil {
+		return nil, err
+	}
+	l := &locator{Service: s, set: set, host: host, dockerPaths: dockerPaths}
 
 	for _, d := range set.GetDirectories() {
 		found := &directory{generation: d.GetGeneration(), noHooks: d.GetNoHooks()}
@@ -224,7 +230,7 @@ func statNearest(path string) (nearest string, st unix.Statx_t, err error) {
 // addLeft sets Left and Shared. A directory leaves out the others of its set, which are saved by themselves.
 func (l *locator) addLeft(dirs []*directory) {
 	foreign := l.withRealPaths(l.set.GetForeign())
-	left := slices.Concat(l.withRealPaths(l.set.GetLeave()), foreign, l.host.DataDirs)
+	left := slices.Concat(l.withRealPaths(l.set.GetLeave()), l.withRealPaths(l.dockerPaths), foreign, l.host.DataDirs)
 	for _, d := range dirs {
 		if d.Path != "" && !d.Quiet {
 			left = append(left, d.Path)

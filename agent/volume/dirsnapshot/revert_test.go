@@ -113,6 +113,21 @@ func TestMountOfTheProjectDirectory(t *testing.T) {
 	}
 }
 
+func TestPathOfAContainerInDockerIsLeft(t *testing.T) {
+	w := newWorld(t, 16, 16)
+	write(t, w.data+"/db", "old")
+	write(t, w.data+"/other/db", "old")
+	w.take("s")
+
+	w.dockerPaths = []string{w.project, w.data + "/other"}
+	write(t, w.data+"/db", "new")
+	write(t, w.data+"/other/db", "new")
+	w.revertTo("s", "r")
+
+	wantEqual(t, "the project's database", read(t, w.data+"/db"), "old")
+	wantEqual(t, "the container's database", read(t, w.data+"/other/db"), "new")
+}
+
 func TestDataDirectoryInsideIsLeft(t *testing.T) {
 	w := newWorld(t, 16, 16)
 	w.dataDir = w.data + "/skein"
@@ -526,15 +541,18 @@ func TestDirectoryVolume(t *testing.T) {
 	w := newWorld(t, 16, 16)
 	write(t, w.dataDir+"/v1/volume.json", `{"id":"v1","generation":2}`)
 	write(t, w.dataDir+"/v1/data/file", "old")
+	write(t, w.dataDir+"/v1/data/wiki/.git/HEAD", "old")
 	w.set.Directories = []*skeinv1.Directory{{Name: "claim", Volume: "v1", Generation: 2}}
 	w.take("s")
 	write(t, w.dataDir+"/v1/data/file", "new")
+	must(t, os.RemoveAll(w.dataDir+"/v1/data/wiki"))
 
 	w.mustPrepare(w.request("s", "r"))
 	wantEqual(t, "held", w.isHeld("v1"), true)
 	wantEqual(t, "another volume is held", w.isHeld("v2"), false)
 	must(t, w.Revert(t.Context(), w.request("s", "r")))
 	wantEqual(t, "file", read(t, w.dataDir+"/v1/data/file"), "old")
+	wantEqual(t, "the service's repository", read(t, w.dataDir+"/v1/data/wiki/.git/HEAD"), "old")
 
 	w.set.Directories[0].Generation = 3
 	wantRefusal(t, w, "s", "another generation")

@@ -39,6 +39,8 @@ type Config struct {
 	Node     func() Node // not called before Run or the first request
 	// Untrusted returns the directories in which containers can create symbolic links.
 	Untrusted func() ([]string, error)
+	// DockerPaths returns the host paths to which Docker's running containers can write.
+	DockerPaths func() ([]string, error)
 	// MaxSize is the size in bytes above which a directory gets no snapshot. It defaults to
 	// hostfiles.DefaultMaxUndecided.
 	MaxSize int64

@@ -145,6 +145,8 @@ type world struct {
 	node    *fakeNode
 	now     time.Time
 	worker  *worker
+
+	dockerPaths []string
 }
 
 // newWorld returns a world whose disks have the given sizes in megabytes.
@@ -191,7 +193,8 @@ func (w *world) restart() {
 	w.Service, err = Open(Config{
 		Dir: w.dataDir + "/snapshots", DataDirs: []string{w.dataDir}, Volumes: replication.Open(w.dataDir),
 		Node: func() Node { return w.node }, Untrusted: func() ([]string, error) { return []string{w.project}, nil },
-		Now: func() time.Time { return w.now }, Logger: slog.New(slog.DiscardHandler),
+		DockerPaths: func() ([]string, error) { return w.dockerPaths, nil },
+		Now:         func() time.Time { return w.now }, Logger: slog.New(slog.DiscardHandler),
 	})
 	must(w.t, err)
 	w.worker = &worker{Service: w.Service, retryAt: map[string]time.Time{}}
