@@ -269,6 +269,7 @@ func (p *project) completeSets(members []directory.Member) (map[string]*skeinv1.
 			return nil, err
 		}
 		other.addAsForeign(sets)
+		other.addAsLeft(sets)
 	}
 	return sets, nil
 }
@@ -290,6 +291,22 @@ func (p *project) addAsForeign(sets map[string]*skeinv1.DirectorySet) {
 			if set := sets[node]; set != nil {
 				set.Foreign = append(set.Foreign, name)
 			}
+		}
+	}
+}
+
+// addAsLeft adds the source files of p, and the read-only mounts in its own directory, to the sets of another
+// namespace. That may mount a directory above p's, as a file manager does.
+func (p *project) addAsLeft(sets map[string]*skeinv1.DirectorySet) {
+	if p.placed == nil || sets[p.placed.Spec.Node] == nil {
+		return
+	}
+
+	set := sets[p.placed.Spec.Node]
+	for _, name := range p.leave() {
+		isOwn := inplace.Within(name, p.directory()) && !inplace.Within(set.GetProjectDirectory(), p.directory())
+		if isOwn {
+			set.Leave = append(set.Leave, name)
 		}
 	}
 }

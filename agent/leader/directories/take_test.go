@@ -16,6 +16,8 @@ import (
 
 	"github.com/skein-dev/skein/agent/leader/directories"
 	"github.com/skein-dev/skein/agent/object/directory"
+	"github.com/skein-dev/skein/agent/object/placement"
+	"github.com/skein-dev/skein/internal/project/inplace"
 )
 
 // mirrors is a directories.Partner.
@@ -125,6 +127,22 @@ func TestNodesLearnWhichPathsToLeave(t *testing.T) {
 		set := w.nodes["n1"].lastSet
 		if !slices.Equal(set.GetLeave(), []string{"/srv/app/conf"}) || !slices.Equal(set.GetForeign(), []string{"/srv/db/here"}) {
 			t.Errorf("n1 is to leave %q, and knows the foreign paths %q", set.GetLeave(), set.GetForeign())
+		}
+	})
+}
+
+func TestSourceFilesOfAnotherProjectAreLeft(t *testing.T) {
+	run(t, func(w *world) {
+		w.Put(&corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: "blog", UID: "blog"}})
+		w.Put(&placement.ProjectPlacement{
+			ObjectMeta: metav1.ObjectMeta{Namespace: "blog", Name: inplace.Name, UID: "placement"},
+			Spec:       inplace.Spec{Node: "n1", Directory: "/srv/db/blog"},
+		})
+
+		w.snapshot("a", "/srv/db")
+
+		if left := w.nodes["n1"].lastSet.GetLeave(); !slices.Contains(left, "/srv/db/blog/.env") {
+			t.Errorf("n1 is to leave %q", left)
 		}
 	})
 }
