@@ -276,7 +276,11 @@ func (c *Controller) storeRelease(ctx context.Context, h *history.Copy, req chec
 	if d.trial == nil && !d.Held {
 		plan.Inherit(d.run, h.LastRunOf(h.Head()), d.Seen)
 	}
-	if err := c.histories.Supersede(h, d.Live); err != nil {
+	covered := d.Desired
+	if req.Unattended { // a user has stopped no service for an automatic update
+		covered = nil
+	}
+	if err := c.histories.Supersede(h, d.Live, covered); err != nil {
 		return err
 	}
 
@@ -410,6 +414,9 @@ func (c *Controller) Cancel(ctx context.Context, user, namespace, id string) (su
 		reverts := h.Undo != nil && !h.Undo.Stuck() && !run.Active()
 		if reverts && id == "" {
 			return history.Refuse(`try again when it has finished; "skein status" shows its progress`, "an undo of %s by %s is in progress", h.Subject(), h.Undo.User)
+		}
+		if !run.Active() && id == "" {
+			return c.histories.RecordBeforeDown(ctx, h)
 		}
 		if !run.Active() {
 			return nil

@@ -494,7 +494,7 @@ func TestWebhooksGuardUndo(t *testing.T) {
 					if err != nil {
 						return err
 					}
-					if err := histories.Supersede(h, objects); err != nil {
+					if err := histories.Supersede(h, objects, objects); err != nil {
 						return err
 					}
 					return histories.Commit(a.ctx, h)

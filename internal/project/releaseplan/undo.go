@@ -73,6 +73,9 @@ func (u Undo) Data(now time.Time, formatAge func(time.Duration) string) (lines L
 	since := time.Unix(plan.GetSnapshotAt(), 0).UTC()
 	writes := fmt.Sprintf("all writes of the last %s, since %s UTC (%s changed)",
 		formatAge(max(0, now.Sub(since))), since.Format(time.DateTime), bytesize.BinaryWithUnit(plan.GetBytes()))
+	if plan.GetWhileRunning() {
+		writes += ", and any that a service had only in memory then"
+	}
 	if plan.GetDiscards() {
 		lines = append(lines, Line{"Discards", writes + "; this cannot be undone"})
 	} else {

@@ -1512,6 +1512,7 @@ type UndoPlan struct {
 	DiscardedSnapshots []string            `protobuf:"bytes,16,rep,name=discarded_snapshots,json=discardedSnapshots,proto3" json:"discarded_snapshots,omitempty"`                                                      // newer ones, which are deleted with that data
 	Directories        []*DirectoryChanges `protobuf:"bytes,17,rep,name=directories,proto3" json:"directories,omitempty"`                                                                                              // that return to their snapshots
 	KeptReasons        map[string]string   `protobuf:"bytes,18,rep,name=kept_reasons,json=keptReasons,proto3" json:"kept_reasons,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"` // why an element of kept cannot return
+	WhileRunning       bool                `protobuf:"varint,19,opt,name=while_running,json=whileRunning,proto3" json:"while_running,omitempty"`                                                                       // the services ran when the snapshots were taken
 	// These fields are set with and without data.
 	Variables     []string `protobuf:"bytes,12,rep,name=variables,proto3" json:"variables,omitempty"` // names of those that go back
 	Files         []string `protobuf:"bytes,13,rep,name=files,proto3" json:"files,omitempty"`         // local files and directories that go back
@@ -1653,6 +1654,13 @@ func (x *UndoPlan) GetKeptReasons() map[string]string {
 		return x.KeptReasons
 	}
 	return nil
+}
+
+func (x *UndoPlan) GetWhileRunning() bool {
+	if x != nil {
+		return x.WhileRunning
+	}
+	return false
 }
 
 func (x *UndoPlan) GetVariables() []string {
@@ -3493,7 +3501,7 @@ const file_skein_v1_rollout_proto_rawDesc = "" +
 	"\tconfirmed\x18\x05 \x01(\v2\x12.skein.v1.UndoPlanR\tconfirmed\x12\x0e\n" +
 	"\x02id\x18\x06 \x01(\tR\x02id\x12\x18\n" +
 	"\adiscard\x18\a \x01(\bR\adiscard\x12+\n" +
-	"\x11allow_directories\x18\b \x01(\bR\x10allowDirectories\"\xec\x05\n" +
+	"\x11allow_directories\x18\b \x01(\bR\x10allowDirectories\"\x91\x06\n" +
 	"\bUndoPlan\x12\x12\n" +
 	"\x04from\x18\x01 \x01(\x03R\x04from\x12\x0e\n" +
 	"\x02to\x18\x02 \x01(\x03R\x02to\x12+\n" +
@@ -3511,7 +3519,8 @@ const file_skein_v1_rollout_proto_rawDesc = "" +
 	"\bdiscards\x18\x0f \x01(\bR\bdiscards\x12/\n" +
 	"\x13discarded_snapshots\x18\x10 \x03(\tR\x12discardedSnapshots\x12<\n" +
 	"\vdirectories\x18\x11 \x03(\v2\x1a.skein.v1.DirectoryChangesR\vdirectories\x12F\n" +
-	"\fkept_reasons\x18\x12 \x03(\v2#.skein.v1.UndoPlan.KeptReasonsEntryR\vkeptReasons\x12\x1c\n" +
+	"\fkept_reasons\x18\x12 \x03(\v2#.skein.v1.UndoPlan.KeptReasonsEntryR\vkeptReasons\x12#\n" +
+	"\rwhile_running\x18\x13 \x01(\bR\fwhileRunning\x12\x1c\n" +
 	"\tvariables\x18\f \x03(\tR\tvariables\x12\x14\n" +
 	"\x05files\x18\r \x03(\tR\x05files\x12\x1a\n" +
 	"\bwarnings\x18\x0e \x03(\tR\bwarnings\x1a8\n" +

@@ -9,6 +9,8 @@ import (
 	"strconv"
 	"strings"
 
+	corev1 "k8s.io/api/core/v1"
+
 	"github.com/skein-dev/skein/agent/leader/releases/history"
 	"github.com/skein-dev/skein/agent/leader/releases/observe"
 	"github.com/skein-dev/skein/agent/leader/releases/plan"
@@ -89,6 +91,7 @@ func (c *Checker) planData(ctx context.Context, h *history.Copy, t *target, req 
 		return c.refuseNoData(h, t)
 	}
 	c.listKept(h, t, out)
+	out.WhileRunning = !t.data.AfterStop && !t.data.SetAside
 
 	preview := *h.History
 	preview.Undo = &t.undo
@@ -166,7 +169,7 @@ func (c *Checker) checkMayKeep(h *history.Copy, t *target, claim string) error {
 	switch {
 	case pv == nil || !storage.IsManaged(pv), entry != nil && (entry.State == storage.ClaimEmpty || entry.State == storage.ClaimKept):
 		return nil
-	case t.directories.wasUnused(claim):
+	case t.directories.wasUnused(claim), entry == nil && c.isNewAnonymous(h, t, claim):
 		return nil
 	case t.directories.kept[claim] != "":
 		return history.Refuse(c.otherDataHint(h, t, claim), "persistentvolumeclaim/%s cannot return to %s: %s", claim, label, t.directories.kept[claim])
@@ -185,6 +188,19 @@ func (c *Checker) checkMayKeep(h *history.Copy, t *target, claim string) error {
 		return err
 	}
 	return history.Refuse(c.otherDataHint(h, t, claim), "no snapshot of persistentvolumeclaim/%s with the data of %s is kept", claim, label)
+}
+
+// isNewAnonymous reports whether a claim is an anonymous volume that was created after the target's release.
+// Like Compose, "skein down" deletes such a volume, so none of its earlier data is expected to return.
+func (c *Checker) isNewAnonymous(h *history.Copy, t *target, name string) bool {
+	row, exists := c.term.Store.Get(observe.ClaimKey(h.Namespace, name))
+	r := h.Numbered(t.undo.To)
+	if !exists || r == nil || !h.IsProject() {
+		return false
+	}
+
+	claim, err := object.Decode[corev1.PersistentVolumeClaim](row)
+	return err == nil && strings.HasPrefix(claim.Annotations[release.AnnotationSource], "anonymous:") && claim.CreationTimestamp.After(r.At)
 }
 
 // otherDataHint returns the ways out for a target that lacks a snapshot of a claim or a host path.

@@ -22,7 +22,7 @@ func (c *Checker) projectTarget(h *history.Copy, req Request) (*target, error) {
 		return nil, err
 	}
 	replaced := undo.EndStuck(h.History, c.live.Now())
-	if err := c.histories.Supersede(h, live); err != nil {
+	if err := c.histories.Supersede(h, live, live); err != nil {
 		return nil, err
 	}
 

@@ -714,3 +714,38 @@ func TestRefusedUndoSuggestsNoReleaseThatLacksTheSameData(t *testing.T) {
 		s.wantUndoRefused(withData(), "restore a backup")
 	})
 }
+
+func TestUndoLeavesServiceThatItsReleaseLeftStopped(t *testing.T) {
+	withShop(t, func(s *shop) {
+		s.newApplier("ana").apply(shopVersion(1) + serviceManifest("debug:v1", "", ""))
+		s.EditDeployment("debug", leadertest.Replicas(0))
+		s.run(10 * time.Second)
+		withoutProfile := s.newApplier("ana")
+		withoutProfile.keeps = true
+		withoutProfile.apply(shopVersion(2))
+
+		s.undo(withData())
+
+		s.wantRunning("db:v1", "web:v1")
+	})
+}
+
+func TestUpdateAfterRestoreAndDownCanBeUndone(t *testing.T) {
+	withShop(t, func(s *shop) {
+		s.write(shopVersion(1))                         // like a restore, it records no release
+		for _, service := range []string{"web", "db"} { // the first "down" is interrupted
+			if _, err := s.Leader().CancelRelease(s.Ctx, "ana", "default", ""); err != nil {
+				t.Fatal(err)
+			}
+			s.Delete(leadertest.DeploymentKey(service))
+			s.run(10 * time.Second)
+		}
+		s.Delete(state.Key{Kind: object.KindJob, Namespace: "default", Name: "migrate-1"})
+		s.release(2)
+		s.wantReleases("1 found succeeded", "2 apply succeeded")
+
+		s.undo(&skeinv1.UndoReleaseRequest{})
+
+		s.wantRunning("db:v1", "web:v1")
+	})
+}
