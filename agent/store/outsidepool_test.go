@@ -50,6 +50,14 @@ func TestWarningOmitsPortsOfProxy(t *testing.T) {
 	apply(proxy, `exposes 8080/TCP on every node to all clients, bypassing the nodes' rules for incoming traffic; use "127.0.0.1:8080:8080"`)
 }
 
+func TestHintKeepsTheProtocolOfAPort(t *testing.T) {
+	t.Parallel()
+	_, apply := portsFixture(t)
+	dns := `{apiVersion: v1, kind: Service, metadata: {name: dns, annotations: {` + networking.AnnotationComposePorts + `: "true"}},
+		spec: {type: LoadBalancer, ports: [{port: 5353, protocol: UDP}]}}`
+	apply(dns, `use "127.0.0.1:5353:5353/udp"`)
+}
+
 func TestWarningOmitsPortsThatFirewallCovers(t *testing.T) {
 	t.Parallel()
 	s, apply := portsFixture(t)

@@ -112,7 +112,11 @@ func (ru *Rules) WarnExposed(set *request.Set, i int) ([]string, error) {
 	limit := "restrict access with spec.loadBalancerSourceRanges"
 	if networking.ComposePorts(svc) {
 		p := exposed[0]
-		limit = fmt.Sprintf(`use "127.0.0.1:%d:%s" in the Compose file to allow access only from the service's own node`, p.Port, p.TargetPort.String())
+		target := p.TargetPort.String()
+		if p.Protocol != corev1.ProtocolTCP {
+			target += "/" + strings.ToLower(string(p.Protocol))
+		}
+		limit = fmt.Sprintf(`use "127.0.0.1:%d:%s" in the Compose file to allow access only from the service's own node`, p.Port, target)
 	}
 	return []string{fmt.Sprintf("service %q exposes %s on %s to all clients, bypassing the nodes' rules for incoming traffic; %s",
 		svc.Name, strings.Join(ports, ", "), where, limit)}, nil
