@@ -3,6 +3,7 @@ package store
 import (
 	"fmt"
 	"net/netip"
+	"strings"
 	"testing"
 
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
@@ -38,6 +39,13 @@ func TestFixedAddressBelongsToOneProject(t *testing.T) {
 	apply(projectOn("shared", "172.30.0.0/24", "172.30.0.53"), "refused: 172.30.0.53 on the network shared is already the address of resolver in project dns")
 	apply(projectOn("shared", "172.30.0.0/24", "172.30.0.54"), "applied")
 	apply(projectOn("other", "172.30.0.0/24", "172.30.0.53"), "applied")
+
+	// A project that has moved back keeps its origin, and Docker may then give it another address.
+	moving := func(address string) string {
+		return strings.Replace(projectOn("shared", "172.30.0.0/24", address), "spec: {", "spec: {origin: {node: n1}, ", 1)
+	}
+	apply(moving("172.30.0.54"), "applied")
+	apply(moving("172.30.0.53"), "applied")
 }
 
 func TestWorkloadStaysOnTheNetworksOfAnIsolatedProject(t *testing.T) {

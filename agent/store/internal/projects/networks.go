@@ -14,6 +14,7 @@ import (
 	"github.com/skein-dev/skein/agent/store/internal/describe"
 	"github.com/skein-dev/skein/agent/store/internal/reject"
 	"github.com/skein-dev/skein/agent/store/internal/request"
+	"github.com/skein-dev/skein/internal/docker/dockerproject"
 	"github.com/skein-dev/skein/internal/project/composenet"
 )
 
@@ -85,7 +86,12 @@ func (ru *Rules) CheckFixedAddresses(w *request.Write) error {
 	}
 
 	// A move also requests the addresses that Docker has chosen, and may have reused since an earlier move.
-	isMove := next.Spec.Origin != nil && old.Origin == nil
+	moved, err := object.DockerProjectOf(ru.Rows(), next.Namespace)
+	if err != nil {
+		return err
+	}
+	isInSkein := old.Origin != nil && moved != nil && moved.Phase == dockerproject.Moved
+	isMove := next.Spec.Origin != nil && !isInSkein
 	if isMove || w.Saved != nil || ru.isCopy(next.Namespace) || w.Set.Apply.Copy.Source != "" {
 		return nil
 	}
