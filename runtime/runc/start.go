@@ -118,7 +118,7 @@ func (d *Driver) start(ctx context.Context, spec container.Spec) error {
 	if err != nil {
 		return temporarySpecError(err)
 	}
-	spec.Mounts = append(slices.Clone(spec.Mounts), volumes...)
+	spec.Mounts = append(d.withTmpfsModes(spec), volumes...)
 	d.cfg.step("volumes")
 	var targetPIDs string
 	if spec.PIDTarget != (container.ID{}) {
