@@ -61,6 +61,8 @@ type Sandbox struct {
 	// Resolver redirects DNS queries sent to a loopback address in the Pod to a nameserver. It
 	// requires Address. The zero value sets up no redirect.
 	Resolver Redirect `json:",omitzero"`
+	// GatewayTo receives the connections to the Pod's default gateway. It is optional, and requires Resolver.
+	GatewayTo netip.Addr `json:",omitzero"`
 }
 
 // A Redirect forwards traffic from one address to another.

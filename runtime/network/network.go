@@ -98,6 +98,8 @@ type Spec struct {
 	MTU     int
 	// Resolver, if not zero, redirects the DNS queries that are sent to a loopback address.
 	Resolver container.Redirect
+	// GatewayTo, if valid, receives the connections to Gateway. It requires Resolver.
+	GatewayTo netip.Addr
 }
 
 func (s Spec) kinds() []Kind {
@@ -141,7 +143,7 @@ func (p *Namespaces) Set(s Spec) error {
 		return fmt.Errorf("set up network of %s: %w", s.Name, err)
 	}
 	if s.Resolver != (container.Redirect{}) {
-		return p.redirectDNS(s.Name, s.Resolver)
+		return p.redirect(s)
 	}
 	return nil
 }

@@ -3,6 +3,7 @@ package network
 import (
 	"errors"
 	"fmt"
+	"net/netip"
 	"os"
 
 	"github.com/google/nftables"
@@ -14,13 +15,15 @@ import (
 	"github.com/skein-dev/skein/runtime/container"
 )
 
-// resolverTable is the nftables table in a Pod's network namespace that redirects DNS queries.
+// resolverTable is the nftables table in a Pod's network namespace that has the redirects.
 const resolverTable = "skein-resolver"
 
-// redirectDNS lets a Pod reach a nameserver at a loopback address, as Docker containers do. The
-// kernel translates both directions, so no proxy is needed. An existing table is not rewritten: the
-// table is written atomically, so it is complete.
-func (p *Namespaces) redirectDNS(name string, redirect container.Redirect) error {
+// redirect lets a Pod reach a nameserver at a loopback address, and its host at the default gateway,
+// as Docker containers do. The kernel translates both directions, so no proxy is needed. An existing
+// table is not rewritten: the table is written atomically, so it is complete.
+func (p *Namespaces) redirect(s Spec) error {
+	name := s.Name
+	redirect := s.Resolver
 	if !redirect.From.Is4() || !redirect.From.IsLoopback() || !redirect.To.Is4() {
 		return fmt.Errorf("invalid DNS redirect from %s to %s", redirect.From, redirect.To)
 	}
@@ -50,14 +53,14 @@ func (p *Namespaces) redirectDNS(name string, redirect container.Redirect) error
 	if err != nil {
 		return fmt.Errorf("enable route_localnet: %w", err)
 	}
-	writeResolverTable(conn, redirect)
+	writeResolverTable(conn, redirect, s.GatewayTo)
 	if err := conn.Flush(); err != nil {
 		return fmt.Errorf("write table %s: %w", resolverTable, err)
 	}
 	return nil
 }
 
-func writeResolverTable(conn *nftables.Conn, redirect container.Redirect) {
+func writeResolverTable(conn *nftables.Conn, redirect container.Redirect, gatewayTo netip.Addr) {
 	table := conn.AddTable(&nftables.Table{Name: resolverTable, Family: nftables.TableFamilyIPv4})
 	chain := func(name string, kind nftables.ChainType, hook *nftables.ChainHook, priority *nftables.ChainPriority) *nftables.Chain {
 		return conn.AddChain(&nftables.Chain{Name: name, Table: table, Type: kind, Hooknum: hook, Priority: priority})
@@ -90,6 +93,13 @@ func writeResolverTable(conn *nftables.Conn, redirect container.Redirect) {
 			&expr.NAT{Type: expr.NATTypeDestNAT, Family: unix.NFPROTO_IPV4, RegAddrMin: 1},
 		})
 	}
+	if gatewayTo.Is4() {
+		rule(out, addressBytes(destination, Gateway.AsSlice()...), []expr.Any{
+			&expr.Immediate{Register: 1, Data: gatewayTo.AsSlice()},
+			&expr.NAT{Type: expr.NATTypeDestNAT, Family: unix.NFPROTO_IPV4, RegAddrMin: 1},
+		})
+	}
+
 	post := chain("post", nftables.ChainTypeNAT, nftables.ChainHookPostrouting, nftables.ChainPriorityNATSource)
 	rule(post, addressBytes(source, 127), addressBytes(destination, to[:]...), []expr.Any{&expr.Masq{}})
 }

@@ -13,7 +13,7 @@ import (
 	"github.com/skein-dev/skein/runtime/container"
 )
 
-func TestLoopbackDNSRedirect(t *testing.T) {
+func TestRedirectsOfResolverAndGateway(t *testing.T) {
 	p := open(t)
 	redirect := container.Redirect{From: netip.MustParseAddr("127.0.0.11"), To: netip.MustParseAddr("169.254.53.53")}
 	inHostNS(t, func() {
@@ -29,7 +29,7 @@ func TestLoopbackDNSRedirect(t *testing.T) {
 			t.Error(err)
 		}
 		for range 2 { // the second call finds the existing table
-			if err := p.Set(Spec{Name: "a", Hostname: "a", Address: netip.MustParseAddr("10.64.0.1"), Resolver: redirect}); err != nil {
+			if err := p.Set(Spec{Name: "a", Hostname: "a", Address: netip.MustParseAddr("10.64.0.1"), Resolver: redirect, GatewayTo: redirect.To}); err != nil {
 				t.Error(err)
 			}
 		}
@@ -68,6 +68,9 @@ func TestLoopbackDNSRedirect(t *testing.T) {
 		for _, network := range []string{"udp", "tcp"} {
 			if got, want := requestFromPod(t, p, network, redirect.From.String()+":53"), "hello 10.64.0.1"; got != want {
 				t.Errorf("%s: %q, want %q", network, got, want)
+			}
+			if got, want := requestFromPod(t, p, network, Gateway.String()+":53"), "hello 10.64.0.1"; got != want {
+				t.Errorf("%s, at the gateway: %q, want %q", network, got, want)
 			}
 		}
 		if got := requestFromPod(t, p, "tcp", redirect.From.String()+":54"); got != "" {

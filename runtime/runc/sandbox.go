@@ -43,7 +43,10 @@ func (d *Driver) prepare(s container.Sandbox) error {
 		d.expectStart()
 	}
 	d.setReleased(s.Pod, false)
-	spec := network.Spec{Name: s.Pod, Hostname: s.Hostname, Domainname: s.Domainname, Host: s.HostNetwork, Address: s.Address, MTU: s.MTU, Resolver: s.Resolver}
+	spec := network.Spec{
+		Name: s.Pod, Hostname: s.Hostname, Domainname: s.Domainname, Host: s.HostNetwork,
+		Address: s.Address, MTU: s.MTU, Resolver: s.Resolver, GatewayTo: s.GatewayTo,
+	}
 	if s.Users {
 		var err error
 		if spec.Users, err = d.setUpUsers(s.Pod); err != nil {

@@ -89,6 +89,9 @@ func Sandbox(pod *corev1.Pod, node NodeContext) container.Sandbox {
 		s.MTU = node.MTU
 		s.Resolver = resolverRedirect(pod, node.ClusterDNS && node.sources().IsProject(pod.Namespace))
 	}
+	if s.Resolver.To.IsValid() { // scripts for Docker find the host with "ip route"
+		s.GatewayTo, _ = netip.ParseAddr(node.HostIP) // zero if the node has no address
+	}
 	return s
 }
 
