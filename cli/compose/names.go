@@ -93,6 +93,7 @@ func (c *converter) expose(p *pod) {
 	own := c.serviceName(p.app, "")
 	put(annotations, extraNamesAnnotation, strings.Join(slices.DeleteFunc(c.allNames(s), func(name string) bool { return name == own }), ","))
 	c.annotateNames(s, annotations)
+	c.annotateLoopbackPorts(p, annotations)
 	c.publishIPv6(p, annotations)
 	c.putService(p.at(s), "", p, annotations, corev1.ServiceSpec{})
 	c.publish(p)

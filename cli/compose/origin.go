@@ -1,10 +1,12 @@
 package compose
 
 import (
+	"cmp"
 	"net/netip"
-	"slices"
 
 	corev1 "k8s.io/api/core/v1"
+
+	"github.com/skein-dev/skein/internal/project/composenet"
 )
 
 // A service that has moved from Docker can depend on the programs and the firewall of that host, its origin.
@@ -61,15 +63,32 @@ func (c *converter) placeOnOrigin() {
 		case spec.NodeSelector[hostnameLabel] != "":
 		case w.needsOrigin:
 			selectNode(spec, origin.Node)
-		case slices.ContainsFunc(spec.Containers, hasLoopbackPort):
+		case len(loopbackPorts(spec.Containers)) > 0:
 			preferNode(spec, origin.Node)
 		}
 	}
 }
 
-func hasLoopbackPort(c corev1.Container) bool {
-	return slices.ContainsFunc(c.Ports, func(port corev1.ContainerPort) bool {
-		addr, _ := netip.ParseAddr(port.HostIP) // zero for all addresses
-		return addr.IsLoopback()
-	})
+// annotateLoopbackPorts lets the origin serve a Pod's loopback ports while the Pod is on another node.
+func (c *converter) annotateLoopbackPorts(p *pod, annotations map[string]string) {
+	if c.origin() != nil {
+		put(annotations, composenet.AnnotationLoopbackPorts, composenet.FormatLoopbackPorts(loopbackPorts(p.containers)))
+	}
+}
+
+func loopbackPorts(containers []corev1.Container) (list []composenet.LoopbackPort) {
+	for _, c := range containers {
+		for _, port := range c.Ports {
+			addr, _ := netip.ParseAddr(port.HostIP) // zero for all addresses
+			if !addr.IsLoopback() || port.HostPort == 0 {
+				continue
+			}
+
+			list = append(list, composenet.LoopbackPort{
+				Addr: netip.AddrPortFrom(addr, uint16(port.HostPort)), Target: uint16(port.ContainerPort),
+				Protocol: string(cmp.Or(port.Protocol, corev1.ProtocolTCP)),
+			})
+		}
+	}
+	return list
 }

@@ -35,7 +35,12 @@ func TestLoopbackPortOfAMovedProjectPrefersItsNode(t *testing.T) {
   public: {image: web, ports: ["8081:80"]}
   pinned: {image: web, ports: ["127.0.0.1:8082:80"], deploy: {placement: {constraints: [node.hostname == n2]}}}
 `
-	workloads := workloadFields(mustConvert(t, networkOptions(text, movedShop())))
+	m := mustConvert(t, networkOptions(text, movedShop()))
+	if !strings.Contains(fmt.Sprint(m.Objects), "loopback-ports:127.0.0.1:8080=80/TCP") {
+		t.Error("no Service lists the loopback port")
+	}
+
+	workloads := workloadFields(m)
 	for service, want := range map[string]bool{"local": true, "public": false, "pinned": false} {
 		affinity := nestedObject(workloads[service], "spec", "template", "spec", "affinity", "nodeAffinity")
 		preferred := fmt.Sprint(affinity["preferredDuringSchedulingIgnoredDuringExecution"])

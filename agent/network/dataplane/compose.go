@@ -145,6 +145,8 @@ func (t *DataPlane) addAllPorts(out map[loadbalancer.Frontend]loadbalancer.Servi
 	}
 	slices.SortFunc(all.Endpoints, netip.AddrPort.Compare)
 	out[loadbalancer.Frontend{Addr: vip, Protocol: loadbalancer.Any}] = all
+	t.addLoopbackPorts(out, s, targets)
+
 	running, _ := t.members(s)
 	for i, addr := range replicaAddrs(s, len(running)) {
 		if endpoint := netip.AddrPortFrom(running[i].addr, 0); slices.Contains(all.Endpoints, endpoint) {

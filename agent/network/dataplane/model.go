@@ -69,6 +69,7 @@ type service struct {
 	*corev1.Service
 	networks  map[string]networking.Membership // its Compose networks
 	ipv6      []composenet.Binding
+	loopback  []composenet.LoopbackPort
 	ipv6Only  map[loadbalancer.Frontend]bool
 	slices    []*discoveryv1.EndpointSlice
 	frontends map[loadbalancer.Frontend]loadbalancer.Service
@@ -254,6 +255,7 @@ func (m *model) putService(key state.Key, obj *corev1.Service, n *modelDiff, tou
 			return err
 		}
 		next.ipv6, _ = composenet.ParseBindings(obj.Annotations[composenet.AnnotationIPv6Ports]) // an invalid list opens nothing
+		next.loopback = composenet.ParseLoopbackPorts(obj.Annotations[composenet.AnnotationLoopbackPorts])
 	}
 
 	if old := m.services[key]; old != nil {

@@ -43,12 +43,13 @@ type publishedPort struct {
 	ipv6Only  bool
 }
 
-// publishedPorts returns the frontends on all addresses of this host, and the host ports. The caller holds mu.
+// publishedPorts returns the frontends on all addresses of this host or on loopback, and the host ports. The
+// caller holds mu.
 func (t *DataPlane) publishedPorts() map[loadbalancer.Frontend]publishedPort {
 	out := map[loadbalancer.Frontend]publishedPort{}
 	for _, s := range t.model.services {
 		for f, svc := range s.frontends {
-			if !f.Addr.IsValid() {
+			if !f.Addr.IsValid() || f.Addr.IsLoopback() {
 				out[f] = publishedPort{Service: svc, namespace: s.Namespace, ipv6Only: s.ipv6Only[f]}
 			}
 		}

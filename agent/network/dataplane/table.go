@@ -118,6 +118,7 @@ func (t *DataPlane) change(ctx context.Context, change *loadbalancer.Change, ser
 		s.frontends = frontends
 		put[key.String()] = t.entry(s)
 	}
+	t.preferHostPorts(change)
 	for f := range change.Put { // a frontend may have moved from one Service to another
 		change.Delete = remove(change.Delete, f)
 	}

@@ -9,12 +9,7 @@ import (
 
 // BoundPorts returns the host ports that a Pod opens on one specific address of a node. It omits
 // ports on all addresses and on loopback, which every node can provide.
-func BoundPorts(s *corev1.PodSpec) []netip.AddrPort {
-	return slices.DeleteFunc(PortsWithAddress(s), func(p netip.AddrPort) bool { return p.Addr().IsLoopback() })
-}
-
-// PortsWithAddress is like BoundPorts, but includes the ports on loopback.
-func PortsWithAddress(s *corev1.PodSpec) (out []netip.AddrPort) {
+func BoundPorts(s *corev1.PodSpec) (out []netip.AddrPort) {
 	for _, list := range [][]corev1.Container{s.InitContainers, s.Containers} {
 		for i := range list {
 			for _, p := range list[i].Ports {
@@ -23,7 +18,7 @@ func PortsWithAddress(s *corev1.PodSpec) (out []netip.AddrPort) {
 				}
 				addr, err := netip.ParseAddr(p.HostIP)
 				port := netip.AddrPortFrom(addr, uint16(p.HostPort))
-				if err == nil && !addr.IsUnspecified() && !slices.Contains(out, port) {
+				if err == nil && !addr.IsUnspecified() && !addr.IsLoopback() && !slices.Contains(out, port) {
 					out = append(out, port)
 				}
 			}
