@@ -1,6 +1,7 @@
 package compose
 
 import (
+	"slices"
 	"strings"
 
 	"github.com/compose-spec/compose-go/v2/types"
@@ -14,6 +15,18 @@ func (m volumeMount) mayCreateSource() bool { return m.Bind == nil || bool(m.Bin
 // bindsDevice reports whether the driver_opts of a volume mount a host directory.
 func bindsDevice(options types.Options) bool {
 	return options["type"] == "none" && strings.Contains(options["o"], "bind")
+}
+
+// bindsReadOnly reports whether the options of a volume make its mount m read-only.
+func (c *converter) bindsReadOnly(m volumeMount, options types.Options) bool {
+	if !bindsDevice(options) || !slices.Contains(strings.Split(options["o"], ","), "ro") {
+		return false
+	}
+	if c.isFromEarlierRelease() {
+		c.warnUntilFixed(m.at, `the volume %s is writable despite its option ro; add ":ro" to the mount`, m.Source)
+		return false
+	}
+	return true
 }
 
 // recordRequiredPaths adds the host paths that Docker would not create to the annotations of the

@@ -83,6 +83,14 @@ func (p *pod) tmpfsMount(m volumeMount) *corev1.VolumeMount {
 	return mount
 }
 
+// shmVolume adds the volume for shm_size, and returns its name.
+func (p *pod) shmVolume(s types.ServiceConfig) string {
+	if p.c.net == nil || p.c.predatesIsolation() { // another kind of volume would restart the service
+		return p.memoryVolume(objectName(s.Name+"-shm"), formatBytes(s.ShmSize))
+	}
+	return p.tmpfs(s.Name+"-shm", formatBytes(s.ShmSize), mountopts.Options{Mode: new(uint32(0o1777))})
+}
+
 // tmpfs adds a volume that is a fresh tmpfs each time the container starts, and returns its name.
 func (p *pod) tmpfs(name, size string, options mountopts.Options) string {
 	volume := objectName(name)

@@ -125,8 +125,7 @@ func (p *pod) mounts(s types.ServiceConfig) []corev1.VolumeMount {
 		all = append(all, p.tmpfsLine(s, i))
 	}
 	if s.ShmSize > 0 {
-		volume := p.memoryVolume(objectName(s.Name+"-shm"), formatBytes(s.ShmSize))
-		all = append(all, &corev1.VolumeMount{Name: volume, MountPath: "/dev/shm"})
+		all = append(all, &corev1.VolumeMount{Name: p.shmVolume(s), MountPath: "/dev/shm"})
 	}
 	for _, file := range s.Secrets {
 		all = append(all, p.secret(s, types.FileReferenceConfig(file)))
@@ -189,9 +188,10 @@ func (p *pod) mount(m volumeMount) []*corev1.VolumeMount {
 // namedMount mounts a top-level volume.
 func (p *pod) namedMount(m volumeMount) *corev1.VolumeMount {
 	key := m.Source
-	mount := m.unnamed()
 	defined := p.c.project.Volumes[key]
 	options := defined.DriverOpts
+	m.ReadOnly = m.ReadOnly || p.c.bindsReadOnly(m, options)
+	mount := m.unnamed()
 	protection := p.c.protection(key)
 	switch {
 	case len(protection.options) > 0 && (options["type"] != "" || bool(defined.External)):
