@@ -80,6 +80,7 @@ type DescribedMount struct {
 	Relative bool   // Path is written relative to the file
 	Copied   bool   // a secret or config, which the cluster stores
 	Volume   string // Docker's name of a named volume
+	Subpath  string // in that volume
 	// Source is the Claim.Source of a volume. The manifest has no claim for an external volume, which
 	// has ExternalClaim instead.
 	Source, ExternalClaim string
@@ -225,6 +226,7 @@ func (c *converter) describeMount(m volumeMount) DescribedMount {
 
 	defined := c.project.Volumes[m.Source]
 	out.Volume = defined.Name
+	out.Subpath = m.unnamed().SubPath
 	switch options := defined.DriverOpts; {
 	case options["type"] == "tmpfs":
 		out.Kind = MountMemory

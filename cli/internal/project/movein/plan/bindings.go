@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"net/netip"
 	"slices"
+	"strconv"
 	"strings"
 
 	"github.com/skein-dev/skein/cli/compose"
@@ -83,7 +84,43 @@ func (p *Project) checkBindings(in *Input) {
 			p.refuse(`publish each port on all addresses, or on one, and run "docker compose up -d"`,
 				"skein would not publish ports of %s that Docker does: %s", service.Name, formatListeners(lost))
 		}
+		p.checkRanges(service, running)
 	}
+}
+
+// checkRanges refuses a project if Docker has chosen other ports from a range than skein would.
+func (p *Project) checkRanges(service compose.DescribedService, running []dockerengine.Container) {
+	for _, port := range service.Ports {
+		if !strings.Contains(port.Published, "-") {
+			continue
+		}
+
+		var planned []string
+		for _, published := range p.Manifest.Published {
+			if published.Service == service.Name && published.Target == port.Target && strings.EqualFold(published.Protocol, port.Protocol) {
+				planned = append(planned, strconv.Itoa(published.Port))
+			}
+		}
+		if actual := listOf(hostPortsOf(running, port)); actual != listOf(planned) {
+			p.refuse(`replace the range by one port, and run "docker compose up -d"`,
+				"from the range %s, Docker publishes %s for %s, but skein would publish %s", port.Published, actual, service.Name, listOf(planned))
+		}
+	}
+}
+
+// hostPortsOf returns the ports of the host that lead to a port of containers.
+func hostPortsOf(containers []dockerengine.Container, port compose.DescribedPort) (numbers []string) {
+	for _, c := range containers {
+		for target, bindings := range c.NetworkSettings.Ports {
+			if int(target.Num()) != port.Target || string(target.Proto()) != port.Protocol {
+				continue
+			}
+			for _, b := range bindings {
+				numbers = append(numbers, b.HostPort)
+			}
+		}
+	}
+	return numbers
 }
 
 // missingFrom returns those of others that list lacks.

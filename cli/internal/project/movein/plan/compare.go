@@ -156,6 +156,16 @@ func isAnonymous(name string) bool {
 	return len(name) == generatedLength && strings.Trim(name, "0123456789abcdef") == ""
 }
 
+// subpathAt returns the part of a volume that Docker mounts at a target. Versions before 26 ignore that key.
+func (c *comparison) subpathAt(target string) string {
+	for _, m := range c.container.HostConfig.Mounts {
+		if m.VolumeOptions != nil && path.Join("/", m.Target) == target {
+			return m.VolumeOptions.Subpath
+		}
+	}
+	return ""
+}
+
 func (c *comparison) compareMounts() {
 	const nothing, anonymous = "nothing", "an anonymous volume"
 	access := map[bool]string{true: " (read-only)"}
@@ -166,7 +176,7 @@ func (c *comparison) compareMounts() {
 		case m.Kind == compose.MountBind:
 			want[m.Target] = m.Path + access[m.ReadOnly]
 		case m.Volume != "":
-			want[m.Target] = "volume " + m.Volume + access[m.ReadOnly]
+			want[m.Target] = "volume " + path.Join(m.Volume, m.Subpath) + access[m.ReadOnly]
 		case m.Kind == compose.MountVolume:
 			want[m.Target] = anonymous
 		}
@@ -179,7 +189,7 @@ func (c *comparison) compareMounts() {
 			got[target] = path.Clean(m.Source) + access[!m.RW]
 		case m.Type != mount.TypeVolume:
 		case !isAnonymous(m.Name):
-			got[target] = "volume " + m.Name + access[!m.RW]
+			got[target] = "volume " + path.Join(m.Name, c.subpathAt(target)) + access[!m.RW]
 		case want[target] != "": // the others are VOLUMEs of the image
 			got[target] = anonymous
 		}

@@ -146,6 +146,9 @@ func (p *Project) planDeclared(in *Input, service string, m compose.DescribedMou
 	case m.Kind == compose.MountBind:
 		p.addMount(service, m.Path, "%s", p.bindOutcome(service, m))
 	case m.Volume == "":
+	case m.Kind == compose.MountMemory && p.countUsers(m.Volume) > 1:
+		p.refuse(`remove the volume's driver_opts, and run "docker compose down" and "docker compose up -d"`,
+			"several services share the tmpfs volume %s, but in skein each would have its own", m.Volume)
 	case m.Kind == compose.MountMemory:
 		p.addMount(service, source, "starts empty, in memory")
 	case m.Kind == compose.MountAttached && exists && volume.Options["device"] != m.Path:
@@ -350,4 +353,14 @@ func (p *Project) noteInactive(in *Input, service *compose.DescribedService) {
 			p.note("the volume %s stays in Docker, because %s is inactive; to move it too, add --profile %s", m.Volume, service.Name, service.Profiles[0])
 		}
 	}
+}
+
+// countUsers returns the number of services that mount a named volume.
+func (p *Project) countUsers(volume string) (n int) {
+	for _, service := range p.Description.Services {
+		if slices.ContainsFunc(service.Mounts, func(m compose.DescribedMount) bool { return m.Volume == volume }) {
+			n++
+		}
+	}
+	return n
 }

@@ -198,3 +198,17 @@ func TestClientsOfAFixedAddressStayWithIt(t *testing.T) {
 	movingProject(t, all, "blog")
 	movingProject(t, plan("proxy"), "proxy")
 }
+
+func TestPortFromARangeMustStayTheSame(t *testing.T) {
+	t.Parallel()
+	plan := func(published string) *Plan {
+		s := newServer(t)
+		s.edit("blog", "8081:8080", published+":8080")
+		s.container("blog-web-1").HostConfig.PortBindings = network.PortMap{network.MustParsePort("8080/tcp"): {{HostPort: published}}}
+		s.bind("0.0.0.0", "::") // port 8081
+		return s.plan(t)
+	}
+
+	movingProject(t, plan("8081-8085"), "blog")
+	expectText(t, plan("8080-8085"), "blog cannot move", "Docker publishes 8081 for web, but skein would publish 8080")
+}

@@ -102,6 +102,12 @@ func TestFileMustDescribeWhatRuns(t *testing.T) {
 		},
 		"directory": {func(s *server) { s.edit("shop", "./pgdata", "/srv/pg") }, "the file mounts /srv/pg at /var/lib/postgresql/data, but Docker /"},
 		"read-only": {func(s *server) { s.edit("shop", ":/uploads", ":/uploads:ro") }, "mounts volume shop_uploads (read-only) at /uploads, but Docker volume shop_uploads"},
+		"subpath that Docker has ignored": {
+			func(s *server) {
+				s.edit("shop", `"uploads:/uploads"`, "{type: volume, source: uploads, target: /uploads, volume: {subpath: web}}")
+			},
+			"mounts volume shop_uploads/web at /uploads, but Docker volume shop_uploads",
+		},
 		"removed volume": {
 			func(s *server) { s.edit("shop", `    volumes: ["uploads:/uploads"]`+"\n", "") }, "the file mounts nothing at /uploads, but Docker volume shop_uploads",
 		},

@@ -190,3 +190,16 @@ func TestVolumesThatGetMirrors(t *testing.T) {
 		})
 	}
 }
+
+func TestSharedTmpfsVolumeKeepsAProjectInDocker(t *testing.T) {
+	t.Parallel()
+	s := newServer(t)
+	s.edit("shop", "uploads: {}", "uploads: {driver_opts: {type: tmpfs, device: tmpfs}}")
+	if got := groupsOf(s.plan(t)); got != "blog proxy+shop" {
+		t.Errorf("with one user, the groups are %s", got)
+	}
+
+	s.edit("shop", "image: redis", "image: redis\n    volumes: [uploads:/u]")
+	s.mountUploads(s.container("shop-cache-1"), true)
+	expectText(t, s.plan(t), "several services share the tmpfs volume shop_uploads")
+}

@@ -147,11 +147,15 @@ func countIPv4Subnets(s *Subject) int {
 func lacksIPv4(_ any, s *Subject) bool         { return s.Network.EnableIPv6 && countIPv4Subnets(s) == 0 }
 func hasSeveralSubnets(_ any, s *Subject) bool { return countIPv4Subnets(s) > 1 }
 
-func hasTmpfsOptions(value any, _ *Subject) bool {
+func hasIgnoredOptions(value any, _ *Subject) bool {
 	options, _ := value.(map[string]any)
 	list, _ := options["o"].(string)
-	isIgnored := func(option string) bool { return strings.Contains(option, "=") && !strings.HasPrefix(option, "size=") }
-	return options["type"] == "tmpfs" && slices.ContainsFunc(strings.Split(list, ","), isIgnored)
+	return slices.ContainsFunc(strings.Split(list, ","), func(option string) bool {
+		if options["type"] == "tmpfs" {
+			return strings.Contains(option, "=") && !strings.HasPrefix(option, "size=")
+		}
+		return options["type"] == "none" && slices.Contains([]string{"noexec", "nosuid"}, option)
+	})
 }
 
 func hasOwnSeccomp(_ any, s *Subject) bool {

@@ -213,6 +213,7 @@ func TestFindings(t *testing.T) {
 		{bridge + "gateway_mode_ipv4", `"routed"`, nil, "gateway mode routed"},
 		{bridge + "enable_icc", `"0"`, nil, "enable_icc=false"},
 		{"volume/Options", `{"type": "tmpfs", "o": "size=1m,uid=7"}`, nil, "options besides size"},
+		{"volume/Options", `{"type": "none", "o": "bind,noexec", "device": "/srv"}`, nil, "noexec or nosuid"},
 		{"volume/Options", `{"type": "nfs", "o": "addr=nas"}`, nil, ""},
 		{"daemon/SecurityOptions", `["name=seccomp,profile=/etc/strict.json"]`, nil, "its own seccomp profile"},
 	} {

@@ -172,8 +172,8 @@ const withoutOption = "create the network again without that option" + orStay
 var volumeRows = []row{
 	kept("", "Name Mountpoint", "its data moves with the project"),
 	checked("", "Driver", "is not stored by Docker itself"),
-	stays("", "Options", "is a tmpfs with options besides size, which skein would ignore",
-		"use the service's key tmpfs instead, and "+recreate).when(hasTmpfsOptions),
+	stays("", "Options", "is a tmpfs with options besides size, or a bind with noexec or nosuid, which skein would ignore",
+		"use the service's key tmpfs, or a directory that the host mounts with those options, and "+recreate).when(hasIgnoredOptions),
 	stays("", "ClusterVolume", "belongs to Swarm", "mount that storage on the host, and bind-mount the directory"),
 	harmless("", "CreatedAt Labels Scope Status UsageData", "they describe Docker's own volume"),
 }
