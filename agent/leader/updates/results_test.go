@@ -173,6 +173,19 @@ func TestUndoneImageIsNotOfferedAfterANewerOne(t *testing.T) {
 	})
 }
 
+func TestRejectionOutlastsAnotherTag(t *testing.T) {
+	inWorld(t, func(w *world) {
+		w.updateWith(undone(release.VerdictFailed))
+
+		w.Put(deployment(shop, "app:other", digestOf("other")))
+		w.pass(time.Minute)
+		w.Put(deployment(shop, app, digestOf("app1")))
+		w.pass(7 * time.Hour)
+
+		w.wantCandidate(release.CandidateRejected, "it failed")
+	})
+}
+
 func TestHintToPullNamesTheImagesWithoutUpdates(t *testing.T) {
 	inWorld(t, func(w *world) {
 		w.updateWith(undone(release.VerdictFailed))

@@ -24,6 +24,9 @@ type Updates struct {
 	Error  string `json:"error,omitempty"`  // why the policy is invalid
 	Paused bool   `json:"paused,omitempty"` // by a restore
 	Tags   []Tag  `json:"tags,omitempty"`
+	// Former has the Reference and Rejected of the tags that the project no longer uses, oldest first. An undo
+	// may return to one.
+	Former []Tag `json:"former,omitempty"`
 
 	Current *Update `json:"current,omitempty"` // stored before it is submitted
 	Last    *Update `json:"last,omitempty"`    // the most recent one that has ended

@@ -105,6 +105,8 @@ func (p *planner) follow() {
 		image := &p.Images[i]
 		if stored := TagOf(p.state, image.Reference); stored != nil {
 			tags[i] = *stored
+		} else if n := slices.IndexFunc(p.state.Former, hasReference(image.Reference)); n >= 0 {
+			tags[i] = p.state.Former[n]
 		}
 
 		t := followed{Tag: &tags[i], image: image}
@@ -115,7 +117,25 @@ func (p *planner) follow() {
 		}
 		p.tags = append(p.tags, t)
 	}
+	p.state.Former = formerTags(slices.Concat(p.state.Former, p.state.Tags), tags)
 	p.state.Tags = tags
+}
+
+// maxFormer limits Updates.Former.
+const maxFormer = 20
+
+// formerTags returns the rejections of the known tags that are no longer used.
+func formerTags(known, used []release.Tag) (former []release.Tag) {
+	for _, t := range known {
+		if len(t.Rejected) > 0 && !slices.ContainsFunc(used, hasReference(t.Reference)) {
+			former = append(former, release.Tag{Reference: t.Reference, Rejected: t.Rejected})
+		}
+	}
+	return former[max(0, len(former)-maxFormer):]
+}
+
+func hasReference(reference string) func(release.Tag) bool {
+	return func(t release.Tag) bool { return t.Reference == reference }
 }
 
 func (p *planner) setRunning(t followed) {
