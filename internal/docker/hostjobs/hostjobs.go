@@ -59,6 +59,7 @@ type Job struct {
 	File      string
 	Line      int    // from 1
 	Text      string // may contain secrets
+	User      string // that runs it
 	// Either Replacement is the new line, or Advice describes the change.
 	Replacement, Advice string
 }
@@ -126,11 +127,11 @@ func (s *search) newShell(file string, f format) *shell {
 	sh := &shell{variables: map[string]string{}}
 	switch owner, _, _ := strings.Cut(strings.TrimPrefix(file, "/home/"), "/"); {
 	case f == userTable:
-		sh.login(s.homeOf(path.Base(file)))
+		sh.login(path.Base(file), s.homeOf(path.Base(file)))
 	case owner != "":
-		sh.login(s.homeOf(owner))
+		sh.login(owner, s.homeOf(owner))
 	default:
-		sh.login("/root")
+		sh.login("root", "/root")
 		sh.dir = "/"
 	}
 	return sh
@@ -220,7 +221,7 @@ func (s *search) readFile(file string, f format, sh *shell, depth int) {
 		for _, c := range parse(l.text, start, own) {
 			changes = append(changes, s.examine(c, depth)...)
 		}
-		s.report(file, l, changes)
+		s.report(file, l, own.user, changes)
 	}
 }
 
@@ -230,6 +231,8 @@ func (s *search) readSettings(lines []line, sh *shell) {
 		switch key, value, _ := strings.Cut(l.text, "="); strings.TrimSpace(key) {
 		case "WorkingDirectory":
 			sh.dir = sh.resolve(sh.expand(strings.Trim(value, `-" `)))
+		case "User":
+			sh.user = strings.TrimSpace(value)
 		case "Environment":
 			parse(value, 0, sh)
 		case "EnvironmentFile":
@@ -260,7 +263,7 @@ func (s *search) commandOf(text string, f format, sh *shell) (start int, _ *shel
 	own := sh.clone()
 	if user := userColumn.FindStringSubmatch(text[start:]); user != nil && f == systemTable {
 		start += len(user[0])
-		own.login(s.homeOf(user[1]))
+		own.login(user[1], s.homeOf(user[1]))
 	}
 	return start, own
 }
@@ -317,9 +320,9 @@ func (s *search) scriptAt(c command, i int) string {
 }
 
 // report adds one job for each project that a line names. The replacement covers all of them.
-func (s *search) report(file string, l line, changes []change) {
+func (s *search) report(file string, l line, user string, changes []change) {
 	slices.SortStableFunc(changes, func(a, b change) int { return b.start - a.start })
-	job := Job{File: file, Line: l.number, Text: l.text, Replacement: l.text}
+	job := Job{File: file, Line: l.number, Text: l.text, User: user, Replacement: l.text}
 	limit := len(l.text)
 	needsAdvice := slices.ContainsFunc(changes, func(c change) bool { return c.advice != "" })
 	var namespaces, advice []string

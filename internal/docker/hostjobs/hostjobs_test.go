@@ -7,6 +7,7 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+	"testing/fstest"
 
 	gocmp "github.com/google/go-cmp/cmp"
 )
@@ -93,6 +94,27 @@ func TestCommands(t *testing.T) {
 	}
 }
 
+func TestJobHasItsUser(t *testing.T) {
+	const command = "docker exec notes_db pg_dump\n"
+	root := t.TempDir()
+	if err := os.CopyFS(root, fstest.MapFS{
+		"etc/cron.d/dump":                 {Data: []byte("0 3 * * * root " + command + "0 4 * * * bob /usr/local/bin/dump\n")},
+		"etc/systemd/system/dump.service": {Data: []byte("ExecStart=" + command + "User=eve\n")},
+		"usr/local/bin/dump":              {Data: []byte(command), Mode: 0o755},
+		"var/spool/cron/crontabs/ana":     {Data: []byte("0 3 * * * " + command)},
+	}); err != nil {
+		t.Fatal(err)
+	}
+
+	var users []string
+	for _, job := range Find(root, []Project{notes}) {
+		users = append(users, job.User)
+	}
+	if got, want := strings.Join(users, " "), "root eve bob ana"; got != want {
+		t.Errorf("the users are %s, want %s", got, want)
+	}
+}
+
 func TestCommandsOfSkein(t *testing.T) {
 	returning := notes
 	returning.InDocker = true
@@ -157,6 +179,6 @@ func FuzzLine(f *testing.F) {
 		for _, c := range parse(text, 0, s.newShell("/etc/crontab", script)) {
 			changes = append(changes, s.examine(c, 0)...)
 		}
-		s.report("file", line{text: text}, changes)
+		s.report("file", line{text: text}, "root", changes)
 	})
 }

@@ -12,6 +12,7 @@ import (
 
 // A shell has the state that a script's text shows. It follows no branches.
 type shell struct {
+	user      string
 	dir       string
 	variables map[string]string
 	// items are those of the latest loop. Its variable has all of them, separated by spaces.
@@ -19,7 +20,7 @@ type shell struct {
 }
 
 func (sh *shell) clone() *shell {
-	return &shell{dir: sh.dir, variables: maps.Clone(sh.variables), items: sh.items}
+	return &shell{user: sh.user, dir: sh.dir, variables: maps.Clone(sh.variables), items: sh.items}
 }
 
 // alternatives returns the values that a text has in the passes of a loop.
@@ -34,7 +35,8 @@ func (sh *shell) alternatives(text string) (values []string) {
 	return values
 }
 
-func (sh *shell) login(home string) {
+func (sh *shell) login(user, home string) {
+	sh.user = user
 	sh.dir = home
 	sh.variables["HOME"] = home
 }

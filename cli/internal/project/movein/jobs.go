@@ -95,6 +95,10 @@ func printJobs(out io.Writer, title string, jobs []hostjobs.Job) {
 		} else {
 			fmt.Fprintf(&text, "    new: %s\n", job.Replacement)
 		}
+		if job.User != "root" {
+			fmt.Fprintf(&text, "    and: %[1]s needs access to skein first; as %[1]s, run the command that \"skein token create --role edit -n %s\" prints\n",
+				job.User, job.Namespace)
+		}
 	}
 	fmt.Fprintf(&text, "\"skein status\" reports each line until it has changed. To keep one, put the comment \"# %s\" above it.\n\n", hostjobs.IgnoreMarker)
 	fmt.Fprint(out, textutil.Sanitize(text.String()))
