@@ -227,14 +227,25 @@ func (c *converter) claimName(source string) string {
 		other := c.volumeSource(key)
 		return other != source && preferredName(other) == name
 	})
-	if contested || c.claims.find(name) != nil {
+	if contested || c.claims.isTaken(name, source) {
 		name = uniqueName(name, source)
 	}
-	for c.claims.find(name) != nil { // the user has detached an earlier claim for this source
+	for c.claims.isTaken(name, source) { // the user has detached an earlier claim for this source
 		name = uniqueName(preferredName(source), name)
 	}
 	c.claims.names[source] = name
 	return name
+}
+
+// isTaken reports whether a name that was derived from a source belongs to another claim. A claim that was
+// undeleted has no source, but the name of an anonymous volume identifies it.
+func (s *claimSet) isTaken(name, source string) bool {
+	claim := s.find(name)
+	if claim == nil {
+		return false
+	}
+	wasUndeleted := !claim.Deleted && claim.Annotations[SourceAnnotation] == ""
+	return !wasUndeleted || !IsAnonymous(source)
 }
 
 // externalClaim returns the name of the claim for an external volume. The user creates that claim.

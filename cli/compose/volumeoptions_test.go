@@ -1,6 +1,7 @@
 package compose
 
 import (
+	"context"
 	"fmt"
 	"strings"
 	"testing"
@@ -27,5 +28,23 @@ volumes:
 		if warnings := formatNotes("warning", m.Warnings); strings.Contains(warnings, "writable despite its option ro") != isEarlier {
 			t.Errorf("earlier release = %v: the warnings are %q", isEarlier, warnings)
 		}
+	}
+}
+
+func TestUndeletedVolumeOfAnImageIsMountedAgain(t *testing.T) {
+	t.Parallel()
+	first := preferredName(anonymousSource("db", "/var/log/postgresql"))
+	mounted := func(stored ...StoredClaim) string {
+		options := networkOptions("services: {db: {image: db}}", nil)
+		options.Inspect = inspectStable
+		options.Stored = func(context.Context, string) (*Stored, error) { return &Stored{Claims: stored}, nil }
+		return mustConvert(t, options).Claims[0].Name
+	}
+
+	if got := mounted(StoredClaim{Name: first}); got != first {
+		t.Errorf("the service mounts %s, want the undeleted %s", got, first)
+	}
+	if got := mounted(StoredClaim{Name: first, Deleted: true}); got == first {
+		t.Errorf("the service mounts %s, which is still deleted", got)
 	}
 }
