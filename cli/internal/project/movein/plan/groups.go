@@ -63,7 +63,7 @@ func link(a, b dockerengine.Container) string {
 
 	for _, pair := range [][2]dockerengine.Container{{a, b}, {b, a}} {
 		c, other := pair[0], pair[1]
-		if c.HostConfig.NetworkMode.IsContainer() && slices.Contains([]string{other.ID, other.Name}, c.HostConfig.NetworkMode.ConnectedContainer()) {
+		if usesNetworkOf(c, other) {
 			return "a network stack"
 		}
 		if mayBeHostProxy(c) && len(routesOf(other)) > 0 {
@@ -71,6 +71,12 @@ func link(a, b dockerengine.Container) string {
 		}
 	}
 	return ""
+}
+
+// usesNetworkOf reports whether a container is in the network namespace of another.
+func usesNetworkOf(c, other dockerengine.Container) bool {
+	mode := c.HostConfig.NetworkMode
+	return mode.IsContainer() && slices.Contains([]string{other.ID, other.Name}, mode.ConnectedContainer())
 }
 
 func mountsSocket(c dockerengine.Container) bool {

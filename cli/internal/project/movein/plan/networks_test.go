@@ -212,3 +212,13 @@ func TestPortFromARangeMustStayTheSame(t *testing.T) {
 	movingProject(t, plan("8081-8085"), "blog")
 	expectText(t, plan("8080-8085"), "blog cannot move", "Docker publishes 8081 for web, but skein would publish 8080")
 }
+
+func TestUserOfANetworkNamespaceKeepsAProjectInDocker(t *testing.T) {
+	t.Parallel()
+	s := newServer(t)
+	s.files["torrent"] = "services: {client: {image: 'app:1', network_mode: 'container:blog-web-1'}}"
+	s.start("torrent", "client", "app:1").HostConfig.NetworkMode = "container:id-blog-web-1"
+	s.selected = []string{"blog"}
+
+	expectText(t, s.plan(t), "blog cannot move", "torrent-client-1 uses the network of blog-web-1")
+}

@@ -1,6 +1,7 @@
 package plan
 
 import (
+	"fmt"
 	"net"
 	"slices"
 	"strconv"
@@ -43,7 +44,24 @@ func (p *Project) checkContainers(in *Input) {
 			p.checkDifferences(compare(service, c, in.Images[c.Image]))
 		}
 	}
+	p.checkNetworkUsers(in)
 	p.checkReports(in)
+}
+
+// checkNetworkUsers refuses a project whose network namespace another one uses, as with a VPN. That container would
+// have no network after the stop, even if the move falls back.
+func (p *Project) checkNetworkUsers(in *Input) {
+	for _, user := range in.Containers {
+		if !user.State.Running || hasContainer(p.Source, user) {
+			continue
+		}
+		for _, c := range p.Containers {
+			if c.State.Running && usesNetworkOf(user, c) {
+				p.refuse(fmt.Sprintf(`add %s to this project, with "network_mode: service:%s"`, user.Name, dockerengine.Service(c)),
+					"%s uses the network of %s, and would have none", user.Name, c.Name)
+			}
+		}
+	}
 }
 
 func (p *Project) checkDifferences(c *comparison) {
