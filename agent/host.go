@@ -308,6 +308,8 @@ type DataPlane struct {
 	// Listener identifies the process that is listening on a port needed by a Pod; see
 	// dataplane.Config. If Listener is nil, the process is not looked up.
 	Listener func(protocol uint8, at netip.AddrPort, without ...netip.Addr) (string, error)
+	// HostAddresses is as in dataplane.Config.
+	HostAddresses func() ([]net.Addr, error)
 	// Listeners lists the ports that host processes listen on. It may be nil.
 	Listeners func(skip network.SocketFilter) ([]network.Listening, error)
 	// PortUsers lists the programs that listen on the given TCP ports. It may be nil.
@@ -363,7 +365,8 @@ func openDataPlane(cfg Config, upstreams func() []string, log *slog.Logger) (Dat
 	probes := filepath.Join(cfg.RunDir, "probes")
 	return DataPlane{
 		Table: table, Floating: floatingAddrs, Overlay: fabric, Names: names, Listener: network.Listener, Listeners: new(network.Listeners).List, Links: network.WatchLinks, Relay: newRelay(cfg, log),
-		PortUsers: new(network.Listeners).OnPorts, Prober: netprobe.New(probes), Connect: connectTo,
+		HostAddresses: net.InterfaceAddrs,
+		PortUsers:     new(network.Listeners).OnPorts, Prober: netprobe.New(probes), Connect: connectTo,
 		IPv6: ports.HostHasIPv6, Firewall: ports.HostFirewall{ProbeDir: probes},
 	}, nil
 }

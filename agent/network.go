@@ -129,6 +129,7 @@ func (g *networkGroup) openDataPlane() error {
 		Overlay:          plane.Overlay,
 		Names:            plane.Names,
 		Listener:         plane.Listener,
+		HostAddresses:    plane.HostAddresses,
 		Listeners:        plane.Listeners,
 		Floating:         plane.Floating,
 		LeaseAddresses:   g.leaseAddresses,

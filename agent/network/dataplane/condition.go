@@ -2,6 +2,7 @@ package dataplane
 
 import (
 	"fmt"
+	"net"
 	"slices"
 	"strings"
 
@@ -19,6 +20,7 @@ const maxCauses = 5
 func (t *DataPlane) NodeConditions() []corev1.NodeCondition {
 	causes, lacksIPv6 := t.relayFailures()
 	causes = append(causes, t.takenSubnetProblems()...)
+	causes = append(causes, t.missingAddressProblems()...)
 	if t.hidesVisitors() {
 		causes = append(causes, fmt.Sprintf("visitors who pass between nodes appear to come from a private address, "+
 			"because the host's firewall drops port %d (TCP and UDP) from %s", object.TunnelPort, t.cfg.Ranges.Pods()))
@@ -60,4 +62,34 @@ func (t *DataPlane) relayFailures() (causes []string, lacksIPv6 bool) {
 		}
 	}
 	return causes, lacksIPv6
+}
+
+// missingAddressProblems describes the host ports of a single node that are on an address which it lacks, as after
+// a rebuild on another server. With several nodes, such an address may be meant to move between them.
+func (t *DataPlane) missingAddressProblems() (causes []string) {
+	if t.cfg.HostAddresses == nil {
+		return nil
+	}
+	own, err := t.cfg.HostAddresses()
+	if err != nil {
+		return []string{"cannot list the host's addresses: " + err.Error()}
+	}
+
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if len(t.model.nodes) > 1 {
+		return nil
+	}
+
+	for _, l := range t.localPods {
+		for f := range l.hostPorts {
+			isAddress := func(a net.Addr) bool { return strings.HasPrefix(a.String(), f.Addr.String()+"/") }
+			if f.Addr.IsValid() && !f.Addr.IsLoopback() && !slices.ContainsFunc(own, isAddress) {
+				causes = append(causes, fmt.Sprintf("port %s:%d of %s is closed, because the host does not have that address; change it in the file, and apply that",
+					f.Addr, f.Port, l.namespace))
+			}
+		}
+	}
+	slices.Sort(causes)
+	return slices.Compact(causes)
 }

@@ -122,6 +122,8 @@ type Config struct {
 	// Listener returns the name of the host program that listens on an address and port, like
 	// network.Listener. If it is nil, the check is skipped.
 	Listener func(protocol uint8, at netip.AddrPort, without ...netip.Addr) (string, error)
+	// HostAddresses is like net.InterfaceAddrs. If it is nil, ports on other addresses are not reported.
+	HostAddresses func() ([]net.Addr, error)
 	// Listeners lists the ports that host programs listen on, like network.Listeners. If it is nil,
 	// no ports are reported.
 	Listeners func(skip network.SocketFilter) ([]network.Listening, error)

@@ -6,6 +6,7 @@ import (
 	"encoding/base64"
 	"fmt"
 	"log/slog"
+	"net"
 	"net/netip"
 	"slices"
 	"strings"
@@ -71,6 +72,9 @@ func newFixtureWithTable(t *testing.T, store *state.Store, index uint64, table *
 	w := &fixture{T: t, store: store, index: index, table: table, overlay: &dataplanetest.Fabric{}, names: &dataplanetest.Names{}, changed: make(chan struct{}), brokenLinks: make(chan loadbalancer.Pod)}
 	w.dp = New(Config{
 		Node: "n1", Address: netip.MustParseAddr("192.0.2.1"), Port: 30021, Replica: w, Table: w.table, Overlay: w.overlay, Names: w.names,
+		HostAddresses: func() ([]net.Addr, error) {
+			return []net.Addr{&net.IPNet{IP: net.IPv4(192, 0, 2, 1), Mask: net.CIDRMask(24, 32)}}, nil
+		},
 		IsProtected: func(composenet.Port) bool { return w.protected.Load() },
 		Relay:       &w.relay, Format: func() uint32 { return projectnetwork.Format },
 		Sandboxes: func(context.Context) ([]container.Sandbox, error) { return sandboxes, nil },
