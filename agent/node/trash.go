@@ -39,11 +39,42 @@ func (n *Node) sweepDeletedVolumes(ctx context.Context) error {
 }
 
 func (n *Node) sweepVolumes(ctx context.Context) error {
-	store := n.cfg.Replica.Store()
-	assigned, err := object.VolumeAssignmentOf(store, n.cfg.Name)
-	if err != nil || len(assigned.Deleted) == 0 {
+	assigned, err := object.VolumeAssignmentOf(n.cfg.Replica.Store(), n.cfg.Name)
+	if err != nil {
 		return err
 	}
+	return errors.Join(n.recoverUndeleted(ctx, assigned), n.trashDeleted(ctx, assigned))
+}
+
+// recoverUndeleted takes the volumes out of the trash that have a claim again, so that backups find them
+// before a Pod mounts them.
+func (n *Node) recoverUndeleted(ctx context.Context, assigned *storage.VolumeAssignment) error {
+	if len(assigned.Volumes) == 0 {
+		return nil
+	}
+	inTrash, err := n.cfg.Volumes.Volumes()
+	if err != nil {
+		return err
+	}
+
+	var errs []error
+	for id, v := range assigned.Volumes {
+		_, isDeleted := assigned.Deleted[id]
+		_, isMirrored := assigned.Mirrors[id]
+		isOwn := v.Owner == "" && !v.Remove && v.Move == nil
+		if inTrash[id] && isOwn && !isDeleted && !isMirrored {
+			errs = append(errs, n.cfg.Volumes.Adopt(ctx, id, v.Generation, v.Quarantined))
+		}
+	}
+	return errors.Join(errs...)
+}
+
+func (n *Node) trashDeleted(ctx context.Context, assigned *storage.VolumeAssignment) error {
+	if len(assigned.Deleted) == 0 {
+		return nil
+	}
+
+	store := n.cfg.Replica.Store()
 	deleted := maps.Clone(assigned.Deleted)
 	volumes := assigned.Volumes
 	for _, row := range store.List(object.KindPod, "", object.NodeIndex(n.cfg.Name)) {

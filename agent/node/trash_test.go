@@ -72,3 +72,24 @@ func TestDeletedVolumeIsTrashedAfterReplication(t *testing.T) {
 		}
 	})
 }
+
+func TestUndeletedVolumeLeavesTheTrashWithoutAPod(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newWorld(t, containertest.RunForever)
+		if _, err := w.volumes.Persistent(t.Context(), "uid", "c", 0, volume.Persistent{ID: "v", New: true}, ""); err != nil {
+			t.Fatal(err)
+		}
+		assignment := storage.NewVolumeAssignment("n1", "uid-n1")
+		assignment.Volumes = map[string]storage.NodeVolume{"v": {Claim: "default/a"}}
+		defer w.run()()
+
+		for _, deleted := range []map[string]time.Time{{"v": time.Now().AddDate(1, 0, 0)}, nil} {
+			assignment.Deleted = deleted
+			w.putObject(assignment)
+			advance(2 * time.Minute)
+			if trashed, err := w.volumes.Volumes(); err != nil || trashed["v"] != (deleted != nil) {
+				t.Errorf("with the deleted volumes %v, Volumes() = %v, %v", deleted, trashed, err)
+			}
+		}
+	})
+}

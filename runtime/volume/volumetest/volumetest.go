@@ -205,5 +205,10 @@ func (v *Volumes) Close() error {
 	return nil
 }
 
-// Adopt does nothing, because Volumes has no replicas.
-func (*Volumes) Adopt(context.Context, string, int64, string) error { return nil }
+// Adopt only takes a volume out of the trash, because Volumes has no replicas.
+func (v *Volumes) Adopt(_ context.Context, id string, _ int64, _ string) error {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	delete(v.trashed, id)
+	return nil
+}
