@@ -92,6 +92,9 @@ func (r *restore) stop(ctx context.Context, workloads []*manifest.Saved) error {
 	if err := r.stopChanged(ctx, workloads); err != nil {
 		return err
 	}
+	if err := r.stopOrphans(ctx); err != nil {
+		return err
+	}
 	watch := r.Cfg.Consensus.Store().Changed(state.Selector{Kind: object.KindPod}, state.Selector{Kind: object.KindNode})
 	defer watch.Close()
 	var timeout <-chan time.Time
@@ -221,8 +224,7 @@ func (r *restore) scaleToZero(obj object.Object) {
 	if *replicas == nil || **replicas == 0 {
 		return
 	}
-	usesReplacedClaim := slices.ContainsFunc(r.replacedClaims(), func(claim state.Key) bool { return usesClaim(obj, claim) })
-	if !usesReplacedClaim && !r.usesSwitchedPath(obj) {
+	if !r.usesReplacedData(obj) {
 		return
 	}
 

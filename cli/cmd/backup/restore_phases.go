@@ -33,6 +33,7 @@ func (r *clusterRestore) apply(ctx context.Context, plan *skeinv1.RestoreCluster
 		return nil, err
 	}
 	printStopped(r.out, slices.DeleteFunc(prepared.GetStoppedPods(), r.projects.hasPod), "")
+	r.Warn(slices.DeleteFunc(prepared.GetWarnings(), func(text string) bool { return slices.Contains(plan.GetWarnings(), text) }))
 	r.printObjects(prepared)
 
 	if err := r.hosts.switchPaths(); err != nil {
