@@ -193,6 +193,7 @@ func (p *pod) placedBind(m volumeMount) *corev1.VolumeMount {
 		p.c.localRefusals++ // the first pass does not know which files have been converted
 		return nil
 	}
+	p.c.warnAboutLoneDatabase(m)
 	return p.placedMount(m, name, m.Source)
 }
 
