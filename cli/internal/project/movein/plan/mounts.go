@@ -42,7 +42,7 @@ func (p *Project) planMounts(in *Input) {
 
 	for _, service := range p.Description.Services {
 		if service.Inactive {
-			p.noteInactive(in, &service)
+			p.checkInactive(in, &service)
 		} else {
 			p.checkUnclaimed(in, &service)
 		}
@@ -347,10 +347,11 @@ func (p *Project) checkUnclaimed(in *Input, service *compose.DescribedService) {
 	}
 }
 
-func (p *Project) noteInactive(in *Input, service *compose.DescribedService) {
+func (p *Project) checkInactive(in *Input, service *compose.DescribedService) {
 	for _, m := range service.Mounts {
 		if volume, exists := in.Volumes[m.Volume]; exists && m.Kind == compose.MountVolume && !volume.Empty && !p.imports(m.Volume) {
-			p.note("the volume %s stays in Docker, because %s is inactive; to move it too, add --profile %s", m.Volume, service.Name, service.Profiles[0])
+			p.refuse(fmt.Sprintf(`to move it too, add "-p %s --profile %s"; if you no longer need it, delete it in Docker`, p.Name, service.Profiles[0]),
+				"the volume %s would stay behind, because %s is inactive, and that service would later start without its data", m.Volume, service.Name)
 		}
 	}
 }

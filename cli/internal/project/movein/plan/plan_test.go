@@ -331,9 +331,16 @@ func TestPlan(t *testing.T) {
 			change: func(s *server) {
 				s.edit("shop", "image: redis", "image: redis\n    profiles: [debug, fast]\n  debugger: {image: 'app:1', profiles: [debug], volumes: ['dumps:/d']}")
 				s.edit("shop", "uploads: {}", "uploads: {}\n  dumps: {}")
+			},
+			groups: all, texts: []string{"cache anonymous volume /data is renamed"},
+		},
+		"data of an inactive profile": {
+			change: func(s *server) {
+				s.edit("shop", "image: redis", "image: redis\n  debugger: {image: 'app:1', profiles: [debug], volumes: ['dumps:/d']}")
+				s.edit("shop", "uploads: {}", "uploads: {}\n  dumps: {}")
 				s.mountVolume(&dockerengine.Container{}, "shop_dumps", "/d", 1)
 			},
-			groups: all, texts: []string{"cache anonymous volume /data is renamed", "the volume shop_dumps stays in Docker, because debugger is inactive"},
+			groups: withoutShop, texts: []string{"the volume shop_dumps would stay behind, because debugger is inactive", "--profile debug"},
 		},
 		"Watchtower": {
 			change: func(s *server) {
