@@ -1,6 +1,7 @@
 package movein
 
 import (
+	"cmp"
 	"context"
 	"os"
 	"slices"
@@ -49,7 +50,8 @@ func RefuseSecondCopy(ctx context.Context, opt *options.Options) error {
 	engine := dockerengine.New(socket)
 	defer engine.Close()
 	containers, _ := engine.Containers(ctx, dockerengine.LabelProject)
-	refusal := refuseInDocker(opt, namespace, containers)
+	volumes, _ := engine.Volumes(ctx)
+	refusal := cmp.Or(refuseInDocker(opt, namespace, containers), refuseVolumes(namespace, volumes))
 	if refusal == nil || !isOnNode(ctx, cluster, engine) { // a laptop may run the project for development
 		return nil
 	}
@@ -83,6 +85,25 @@ func refuseInDocker(opt *options.Options, namespace string, containers []dockere
 	name := sources[i].Name
 	return clierr.Failed(`to move it with its data, run "`+projectCommand(name)+`"; to start without that data, choose another name with -p`,
 		"Docker on this server has the project %s, and this command would start a second copy without its data; nothing was changed", name)
+}
+
+// refuseVolumes refuses a project that has data in Docker's volumes, as after "docker compose down".
+func refuseVolumes(namespace string, volumes []dockerengine.Volume) error {
+	for _, v := range volumes {
+		project := v.Labels[dockerengine.LabelProject]
+		isAttached := len(v.Options) > 0 // skein mounts the same directory or export
+		if project == "" || compose.Namespace(project) != namespace || isAttached {
+			continue
+		}
+		if files, err := os.ReadDir(v.Mountpoint); err == nil && len(files) == 0 {
+			continue
+		}
+
+		hint := `to move it with its data, run "docker compose up -d" and "` + projectCommand(project) +
+			`"; to start without that data, delete the volume, or choose another name with -p`
+		return clierr.Failed(hint, "Docker on this server has the volume %s of the project %s, which would start without that data; nothing was changed", v.Name, project)
+	}
+	return nil
 }
 
 // refuseMoved refuses a command that selects no name, but a file that Compose had started with "-p".

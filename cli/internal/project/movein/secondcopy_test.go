@@ -51,3 +51,23 @@ func TestPlainApplyOfAProjectInDocker(t *testing.T) {
 		}
 	}
 }
+
+func TestProjectThatIsDownInDockerIsRefused(t *testing.T) {
+	empty := t.TempDir()
+	withData := filepath.Dir(empty)
+	labels := map[string]string{dockerengine.LabelProject: "my_shop"}
+	for name, tt := range map[string]struct {
+		volume  dockerengine.Volume
+		refused bool
+	}{
+		"with data":       {volume: dockerengine.Volume{Labels: labels, Mountpoint: withData}, refused: true},
+		"unreadable":      {volume: dockerengine.Volume{Labels: labels, Mountpoint: filepath.Join(empty, "missing")}, refused: true},
+		"empty":           {volume: dockerengine.Volume{Labels: labels, Mountpoint: empty}},
+		"of a host path":  {volume: dockerengine.Volume{Labels: labels, Mountpoint: withData, Options: map[string]string{"type": "none"}}},
+		"without a label": {volume: dockerengine.Volume{Mountpoint: withData}},
+	} {
+		if err := refuseVolumes("my-shop", []dockerengine.Volume{tt.volume}); (err != nil) != tt.refused {
+			t.Errorf("%s: got %v", name, err)
+		}
+	}
+}
