@@ -10,7 +10,7 @@ import (
 // is then among the container's own files, which no backup or snapshot has.
 func (c *converter) warnAboutLoneDatabase(m volumeMount) {
 	if !m.ReadOnly && usesWriteAheadLog(m.Source) {
-		c.warnUntilFixed(m.at, "%s is a SQLite database whose newest rows are in a file beside it, so backups and snapshots lack them; "+
+		c.warnUntilFixed(m.at, "%s is a SQLite database whose newest rows are in a file beside it, so backups, snapshots and restores miss them; "+
 			"mount a directory that contains it", c.displayPath(m.Source))
 	}
 }

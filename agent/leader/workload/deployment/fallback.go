@@ -7,6 +7,7 @@ import (
 	"github.com/skein-dev/skein/agent/leader/cache"
 	"github.com/skein-dev/skein/agent/leader/workload"
 	"github.com/skein-dev/skein/agent/object"
+	"github.com/skein-dev/skein/agent/object/storage/backup"
 )
 
 // planStep sets the next step. The proven revision gets no new Pod that a rollback would not start.
@@ -87,4 +88,19 @@ func (e *rollout) forgetFallbacks() {
 	}
 	e.chooseBase()
 	e.sortPods(e.without)
+}
+
+// forgetHealthInRestore leaves a Deployment without fallbacks while a restore replaces its data. If the backup's
+// version then fails, the version that the user has left must not start on that data.
+func (e *rollout) forgetHealthInRestore() {
+	if backup.StoppedReplicas(e.d, object.KindOf(e.d).Scale) == 0 {
+		return
+	}
+
+	for _, rev := range e.revisions {
+		if health := e.healthOf(rev); health.healthy != nil {
+			health.healthy = nil
+			e.setHealth(rev, health)
+		}
+	}
 }

@@ -9,6 +9,7 @@ import (
 	appsv1 "k8s.io/api/apps/v1"
 
 	"github.com/skein-dev/skein/agent/leader/leadertest"
+	"github.com/skein-dev/skein/agent/object/storage/backup"
 )
 
 func TestPulledImageThatRanOnDataIsKept(t *testing.T) {
@@ -42,4 +43,21 @@ func TestPulledImageThatRanOnDataIsKept(t *testing.T) {
 			})
 		})
 	}
+}
+
+func TestRestoredVersionIsNotRolledBack(t *testing.T) {
+	leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
+		w.Deploy("web", 1, "web:v1", withHostPath(false))
+		w.Settle()
+		w.EditDeployment("web", func(d *appsv1.Deployment) {
+			d.Annotations = map[string]string{backup.AnnotationStoppedReplicas: "1"}
+			d.Spec.Replicas = new(int32(0))
+		})
+		w.Settle()
+
+		w.Deploy("web", 1, "web:missing", withHostPath(false), leadertest.ProgressDeadline(60))
+		w.Sleep(2 * time.Minute)
+
+		wantImages(w, "after the failure", map[string]int{"web:missing": 1})
+	})
 }

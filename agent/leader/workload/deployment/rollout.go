@@ -145,6 +145,7 @@ func (e *rollout) write() error {
 	}
 	e.out.Admission = e.NewAdmission(e.queue, e.row.Key, e.out.About)
 	defer e.out.EndAdmission()
+	e.forgetHealthInRestore()
 	if err := e.detectFailure(); err != nil {
 		return err
 	}
