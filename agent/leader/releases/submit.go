@@ -296,7 +296,14 @@ func (c *Controller) storeRelease(ctx context.Context, h *history.Copy, req chec
 	}
 	reported := slices.Sorted(maps.Keys(outlook.Problems))
 
+	moved, err := object.DockerProjectOf(c.term.Store, h.Namespace)
+	if err != nil {
+		return err
+	}
+	comesFromDocker := moved != nil && moved.Phase.Inward() && len(d.Live.Workloads()) == 0
+
 	switch {
+	case comesFromDocker: // the data is not that of the previous release, because Docker may have run any version
 	case d.trial != nil: // it takes the snapshot once the project is closed
 		h.Trial = d.trial
 		h.Trial.Previous = previous.Number

@@ -17,11 +17,13 @@ import (
 	"github.com/skein-dev/skein/agent/auth/authz"
 	"github.com/skein-dev/skein/agent/leader/leadertest"
 	"github.com/skein-dev/skein/agent/object"
+	"github.com/skein-dev/skein/agent/object/cluster"
 	"github.com/skein-dev/skein/agent/object/release"
 	"github.com/skein-dev/skein/agent/object/storage"
 	"github.com/skein-dev/skein/agent/store"
 	"github.com/skein-dev/skein/consensus/state"
 	"github.com/skein-dev/skein/internal/dev/testtier"
+	"github.com/skein-dev/skein/internal/docker/dockerproject"
 	"github.com/skein-dev/skein/internal/storage/mirrorstate"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
@@ -747,5 +749,25 @@ func TestUpdateAfterRestoreAndDownCanBeUndone(t *testing.T) {
 		s.undo(&skeinv1.UndoReleaseRequest{})
 
 		s.wantRunning("db:v1", "web:v1")
+	})
+}
+
+func TestDataFromDockerBelongsToNoEarlierRelease(t *testing.T) {
+	withShop(t, func(s *shop) {
+		s.release(1)
+		s.Delete(leadertest.DeploymentKey("db"))
+		s.Delete(leadertest.DeploymentKey("web"))
+		s.Delete(state.Key{Kind: object.KindJob, Namespace: "default", Name: "migrate-1"})
+		s.run(10 * time.Second)
+
+		s.Put(&cluster.DockerProject{
+			ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: cluster.DockerProjectName, UID: "moved"},
+			Spec:       dockerproject.Spec{Phase: dockerproject.InStarting},
+		})
+		s.release(2)
+
+		if data := s.project().Numbered(1).Data; data != nil {
+			t.Errorf("release 1 has the data %+v", data)
+		}
 	})
 }
