@@ -141,7 +141,7 @@ func (c *Checker) planObjects(ctx context.Context, h *history.Copy, by store.Wri
 	if err != nil {
 		return err
 	}
-	out.Warnings = append(warnings, openedPortWarnings(t)...)
+	out.Warnings = slices.Concat(warnings, openedPortWarnings(t), removedLabelWarnings(t))
 	for _, file := range files {
 		if err := by.Can(write.FilesPermission(h.Namespace, file.Claim)); err != nil {
 			return err
