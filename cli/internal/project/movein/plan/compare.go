@@ -25,6 +25,8 @@ type comparison struct {
 	differences []string
 	variables   []string // the names of those that differ
 	connected   []string // the networks that only the container has
+	// ignoresSubpath means that Docker mounts a whole volume of which the file selects a part.
+	ignoresSubpath bool
 }
 
 func compare(service *compose.DescribedService, c dockerengine.Container, image dockerengine.Image) *comparison {
@@ -177,6 +179,9 @@ func (c *comparison) compareMounts() {
 			want[m.Target] = m.Path + access[m.ReadOnly]
 		case m.Volume != "":
 			want[m.Target] = "volume " + path.Join(m.Volume, m.Subpath) + access[m.ReadOnly]
+			if m.Subpath != "" && c.subpathAt(m.Target) == "" {
+				c.ignoresSubpath = true
+			}
 		case m.Kind == compose.MountVolume:
 			want[m.Target] = anonymous
 		}

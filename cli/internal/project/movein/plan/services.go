@@ -74,6 +74,9 @@ func (p *Project) checkDifferences(c *comparison) {
 		disconnect := "docker network disconnect " + textutil.ShellQuote(c.connected[0]) + " " + textutil.ShellQuote(c.container.Name)
 		hint = "add the external network " + c.connected[0] + ` to the service in the file, or run "` + disconnect + `"`
 	}
+	if c.ignoresSubpath {
+		hint = "remove subpath from the file, since Docker ignores it before version 26"
+	}
 	if len(c.variables) > 0 {
 		hint = `if a value came from a shell, put it in .env or pass it with "sudo -E"; otherwise ` + hint
 	}
