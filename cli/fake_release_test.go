@@ -85,6 +85,7 @@ func (f *fake) UndoRelease(_ context.Context, req *skeinv1.UndoReleaseRequest) (
 		plan.Claims = []string{"data", "uploads"}
 		plan.Pods = []string{"db-1", "web-1"}
 		plan.SnapshotAt = time.Now().Add(-time.Hour).Unix()
+		plan.WhileRunning = true
 		plan.Bytes = 3 << 20
 		plan.Discards = req.GetDiscard()
 	}
