@@ -78,17 +78,18 @@ func (f *firm) undoGoodUpdate() {
 	f.onServer("h1", "echo original >blog/uploads/logo.txt")
 	start := time.Now()
 	f.receiveGoodUpdate()
-	f.onServer("h1", "rm blog/uploads/logo.txt; echo newer >blog/uploads/banner.txt")
+	// The plan names only the first ten files, so this one sorts before the visitors' uploads.
+	f.onServer("h1", "rm blog/uploads/logo.txt; echo newer >blog/uploads/1-banner.txt")
 
 	f.wiki.measureHarmless("undo of the blog's update", func() {
 		f.blog.measure("undo of the blog's update, which sets newer data aside", func() {
 			printed := f.onServer("h1", "cd blog; skein rollout undo --data --yes")
-			contains(f.lab, "the undo's output", printed, "banner.txt", "with its data")
+			contains(f.lab, "the undo's output", printed, "1-banner.txt", "with its data")
 			f.blog.allowLoss(start)
 		})
 	})
 	f.expectWordPress("6.1")
-	f.onServer("h1", "grep -x original blog/uploads/logo.txt && test ! -e blog/uploads/banner.txt")
+	f.onServer("h1", "grep -x original blog/uploads/logo.txt && test ! -e blog/uploads/1-banner.txt")
 
 	f.measureHarmless("second installation of the blog's update", func() { f.onServer("h1", "cd blog; skein apply --pull --trial") })
 	f.expectWordPress("6.8")
